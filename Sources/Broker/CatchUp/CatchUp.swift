@@ -6,6 +6,7 @@ package final class CatchUp {
     private let reads: ReadScheduler
     private let monitoring: MonitoringHandler
     private let feeds: Feeds
+    private var sweeps = FeedSweeps()
 
     package init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
         self.context = context
@@ -176,20 +177,65 @@ package final class CatchUp {
         // Do not count an HTTP request as a slow client. Such a request reports congestion on purpose, so that it gets
         // its result one chunk at a time.
         if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
-        for topic in context.sessions[sessionIndex].feeds.keys.sorted() {
-            let heads = context.topics[topic].heads
-            switch context.sessions[sessionIndex].feeds[existing: topic].stage {
-            case .reading: continue
-            case .listed:
-                let reading = TopicFeed.Reading(cursor: heads, after: context.topics.deliveredThrough)
-                feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
-            case .selective(var seen, let after):
-                for (partition, offset) in heads.offsets { seen.advance(partition, to: offset) }
-                let reading = TopicFeed.Reading(cursor: seen, after: max(after, context.topics.deliveredThrough))
-                feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
-            }
+        updateFeeds(of: sessionIndex, &turn)
+    }
+
+    /// Switches a feed from live delivery to the log. It continues after the messages that were delivered so far.
+    private func stopLiveDelivery(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        switch context.sessions[sessionIndex].feeds[topic]?.stage {
+        case nil, .reading: return
+        case .listed:
+            let reading = TopicFeed.Reading(cursor: context.topics[topic].heads, after: context.topics.deliveredThrough)
+            feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
+        case .selective(var seen, let after):
+            for (partition, offset) in context.topics[topic].heads.offsets { seen.advance(partition, to: offset) }
+            let reading = TopicFeed.Reading(cursor: seen, after: max(after, context.topics.deliveredThrough))
+            feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
         }
     }
+
+    /// Call this after delivering a live message. If a congested session still got the message, this switches its feed
+    /// to the log. So a busy topic cannot flood the session while the feed waits for its turn in ``FeedSweeps``.
+    func delivered(in topic: TopicIndex, _ turn: inout Turn) {
+        guard sweeps.hasCongestedLiveFeeds else { return }
+        turn.countUpdates(context.topics[topic].followerCount)
+        let congested = context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.isCongested == true })
+        if !congested.isEmpty { feeds.sendListCursor(topic, &turn) }
+        for sessionIndex in congested { stopLiveDelivery(sessionIndex, topic, &turn) }
+    }
+
+    /// Updates the feeds of a session that has become congested, or has drained. Many feeds take several rounds.
+    private func updateFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        guard context.sessions[sessionIndex].feeds.count > FeedSweeps.immediateFeeds || sweeps.contains(connection)
+        else { return update(context.sessions[sessionIndex].feeds.keys.sorted()[...], of: sessionIndex, &turn) }
+        sweeps.start(for: connection, isCongested: context.sessions[sessionIndex].isCongested)
+        // If the work limit is used up, the next round is already scheduled.
+        if !sweeps.isExhausted { sweep(&turn) }
+    }
+
+    private func update(_ topics: ArraySlice<TopicIndex>, of sessionIndex: SessionIndex, _ turn: inout Turn) {
+        if context.sessions[sessionIndex].isCongested {
+            for topic in topics { stopLiveDelivery(sessionIndex, topic, &turn) }
+        } else {
+            for topic in topics { continueCatchUp(sessionIndex, topic, &turn) }
+        }
+    }
+
+    private func sweep(_ turn: inout Turn) {
+        while let (sessionIndex, topics) = sweeps.nextPortion(in: context.sessions) {
+            update(topics, of: sessionIndex, &turn)
+        }
+        if sweeps.isExhausted { turn.schedule(.feedSweeps, at: turn.now.monotonic + TopicWork.pause) }
+    }
+
+    /// Runs the next round of ``FeedSweeps``.
+    func sweepsAreDue(_ turn: inout Turn) {
+        sweeps.startRound()
+        sweep(&turn)
+    }
+
+    func closed(_ connection: ConnectionID) { sweeps.forget(connection) }
 
     /// Starts the queued read of a subscriber's next page, unless the subscriber has caught up in the meantime.
     package func readNextPage(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
@@ -207,7 +253,7 @@ package final class CatchUp {
 
     /// Continues to catch up in all topics of a session that is no longer congested.
     func drained(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        for topic in context.sessions[sessionIndex].feeds.keys.sorted() { continueCatchUp(sessionIndex, topic, &turn) }
+        updateFeeds(of: sessionIndex, &turn)
         reads.startReads(sessionIndex, &turn)
     }
 }

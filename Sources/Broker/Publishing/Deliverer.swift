@@ -11,6 +11,7 @@ final class Deliverer: RecordDeliverer {
     private let consumers: Consumers
     private let monitoring: MonitoringHandler
     private let feeds: Feeds
+    private let catchUp: CatchUp
     private let retained: RetainedHandler
     private let numbering: NumberingHandler
     private let consumerSender: ConsumerSender
@@ -25,7 +26,7 @@ final class Deliverer: RecordDeliverer {
     private var inputLimit = UInt64.max
 
     init(
-        context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds,
+        context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds, catchUp: CatchUp,
         retained: RetainedHandler, numbering: NumberingHandler, consumerSender: ConsumerSender,
         groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int,
         fence: DeliveryFence, costlyUsers: CostlyUsers, subscriptionLifecycle: SubscriptionLifecycle
@@ -35,6 +36,7 @@ final class Deliverer: RecordDeliverer {
         self.consumers = consumers
         self.monitoring = monitoring
         self.feeds = feeds
+        self.catchUp = catchUp
         self.retained = retained
         self.numbering = numbering
         self.consumerSender = consumerSender
@@ -105,6 +107,7 @@ final class Deliverer: RecordDeliverer {
             if steps > 0, next < batch.count || backlog.hasMoreInMailbox {
                 costlyUsers.count(steps: steps, for: item, message, topic, &turn)
             }
+            if steps > 0 { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
                 if next < batch.count, !inspectsAllMessages {
                     next = context.topics.skipUnreadMessages(in: batch, from: next, through: last)

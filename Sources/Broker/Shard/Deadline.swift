@@ -39,6 +39,8 @@ enum Deadline: Hashable {
     indirect case consumerGroup(ConsumerKey)
     indirect case directory(DirectoryDeadline)
     case topicWork
+    /// The next round of ``FeedSweeps`` is due.
+    case feedSweeps
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
     /// See ``TopicConfirmations``.
     case topicConfirmations

@@ -56,6 +56,7 @@ extension Shard {
             context.subscriptions.cancelTask(id, &context.sessions, &turn)
         }
         topicWorker.closed(connection)
+        catchUp.closed(connection)
         requests.closed(sessionIndex, &turn)
         groupMembers.closed(session.participant, &turn)
         if let consumer = consumers[connection] { consumerLifecycle.close(consumer, because: nil, &turn) }
@@ -144,6 +145,7 @@ extension Shard {
             case .figures: monitoring.figuresAreDue(&turn)
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): requests.endCutOffRequests(at: node, &turn)
+            case .feedSweeps: catchUp.sweepsAreDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .groups: groups.groupsAreDue(&turn)

@@ -112,8 +112,9 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, rowDeletions: rowDeletions, queries: queries, presence: presence, groups: groups,
             consumerHandler: consumerHandler, subscriptionLifecycle: subscriptionLifecycle)
         deliverer = Deliverer(
-            context: context, consumers: consumers, monitoring: monitoring, feeds: feeds, retained: retained,
-            numbering: numbering, consumerSender: consumerSender, groups: groups, consumerHandler: consumerHandler,
+            context: context, consumers: consumers, monitoring: monitoring, feeds: feeds, catchUp: catchUp,
+            retained: retained, numbering: numbering, consumerSender: consumerSender, groups: groups,
+            consumerHandler: consumerHandler,
             topicUpdater: topicUpdater, receiversPerStep: receiversPerStep, fence: fence,
             costlyUsers: CostlyUsers(context: context, consumers: consumers, feeds: feeds, catchUp: catchUp),
             subscriptionLifecycle: subscriptionLifecycle)

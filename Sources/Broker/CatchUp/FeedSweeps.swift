@@ -1,0 +1,90 @@
+import DequeModule
+import Model
+
+/// Spreads the work of starting or ending a congestion over several iterations of the event loop.
+///
+/// When a session becomes congested, each of its feeds must switch from live delivery to the log. When the session has
+/// drained, each feed must catch up. A *sweep* is one such pass through the feeds of a session. The sessions take
+/// turns.
+struct FeedSweeps {
+    /// A session with at most this many feeds needs no sweep. All its feeds are handled at once.
+    static let immediateFeeds = 64
+    /// How many feeds are handled before the event loop serves its sockets again.
+    private static let feedsPerRound = 8_192
+    /// How many feeds of one session are handled before the next session gets its turn.
+    private static let feedsPerPortion = 512
+    /// Listing and sorting this many feeds takes about as long as handling one.
+    private static let listedPerFeed = 8
+
+    private struct Sweep {
+        /// The topics that remain; nil until the sweep has had its first turn.
+        var topics: ArraySlice<TopicIndex>?
+    }
+
+    private var sweeps: [ConnectionID: Sweep] = [:]
+    private var turns = Deque<ConnectionID>()
+    /// The congested sessions whose sweep is not finished.
+    private var congested: Set<ConnectionID> = []
+    /// For each session, the topic at which a new congestion interrupted the catching up. The session continues there
+    /// when it has drained. If it always began at the first topic, the last topics might never get their turn.
+    private var interruptions: [ConnectionID: TopicIndex] = [:]
+    /// How many more feeds can be handled in this round.
+    private var left = feedsPerRound
+
+    /// Whether the work limit of this round is used up.
+    var isExhausted: Bool { left <= 0 }
+
+    /// Whether a congested session may still have feeds that get live messages.
+    var hasCongestedLiveFeeds: Bool { !congested.isEmpty }
+
+    func contains(_ connection: ConnectionID) -> Bool { sweeps[connection] != nil }
+
+    mutating func startRound() { left = Self.feedsPerRound }
+
+    /// Starts a sweep for a session that has become congested, or has drained. Replaces its unfinished sweep.
+    mutating func start(for connection: ConnectionID, isCongested: Bool) {
+        let unfinished = sweeps.updateValue(Sweep(), forKey: connection)
+        if unfinished == nil { turns.append(connection) }
+        if isCongested {
+            congested.insert(connection)
+            if let next = unfinished?.topics?.first { interruptions[connection] = next }
+        } else {
+            congested.remove(connection)
+        }
+    }
+
+    /// Returns the next topics to handle, and their session. Returns nil if this round has no more work.
+    mutating func nextPortion(in sessions: Sessions) -> (session: SessionIndex, topics: ArraySlice<TopicIndex>)? {
+        while !isExhausted, let connection = turns.popFirst() {
+            guard let sweep = sweeps[connection], let session = sessions.index(of: connection) else { continue }
+            let topics = sweep.topics ?? list(sessions[session].feeds.keys.sorted(), of: connection)
+            let portion = topics.prefix(Self.feedsPerPortion)
+            left -= portion.count
+            if portion.count < topics.count {
+                sweeps[connection] = Sweep(topics: topics[portion.endIndex...])
+                turns.append(connection)
+            } else {
+                sweeps[connection] = nil
+                congested.remove(connection)
+            }
+            return (session, portion)
+        }
+        return nil
+    }
+
+    /// Puts a session's sorted topics in the order in which its sweep visits them.
+    private mutating func list(_ topics: [TopicIndex], of connection: ConnectionID) -> ArraySlice<TopicIndex> {
+        left -= topics.count / Self.listedPerFeed
+        guard !congested.contains(connection), let start = interruptions.removeValue(forKey: connection) else {
+            return topics[...]
+        }
+        return ArraySlice(topics.filter { $0 >= start } + topics.filter { $0 < start })
+    }
+
+    /// Drops the sweep of a session that has closed.
+    mutating func forget(_ connection: ConnectionID) {
+        sweeps[connection] = nil
+        interruptions[connection] = nil
+        congested.remove(connection)
+    }
+}
