@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 from websockets.exceptions import ConnectionClosed
 
-from cluster import Cluster
+from cluster import Cluster, eventually
 from live import LIMIT, connect
 from rustydb_document import examples, javascript_messages
 from tokens import auth_flags, token
@@ -206,6 +206,23 @@ def test_more_than_a_hundred_messages_per_second_are_throttled(node):
             (told if answer["type"] == "error" else pongs).append(answer)
         assert [each["id"] for each in pongs] == list(range(300))
         assert {each["payload"]["code"] for each in told} == {"RATE_LIMIT_EXCEEDED"}
+
+
+def test_all_subscriptions_of_a_closed_connection_end(connect_client):
+    """The node ends them one at a time, and may serve other clients in between."""
+    with Cluster(1) as cluster:
+        node = cluster[0]
+        writer = connect_client(node)
+        for number in range(500):
+            writer.send({"method": "create-topic", "attributes": {"topicName": f"t/{number}"}})
+        writer.create("t/last")
+        before = node.metric("roost_subscriptions")
+        with Client(node) as client:
+            for number in range(90):
+                answer = client.ask({"type": "subscribe", "id": number, "payload": {"topic": "t/#"}})
+                assert answer["payload"]["status"] == "subscribed"
+            eventually("all subscriptions are counted", lambda: node.metric("roost_subscriptions") == before + 90)
+        eventually("all subscriptions have ended", lambda: node.metric("roost_subscriptions") == before)
 
 
 def test_a_client_at_the_limit_can_replace_a_subscription_while_its_requests_wait(node, topic, connect_client):

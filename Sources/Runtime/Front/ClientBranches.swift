@@ -24,6 +24,9 @@ struct ClientBranches {
         return entries.remove(at: branchIndex).connection
     }
 
+    /// Unregisters the last branch, and returns the id of its session; nil if there are no branches.
+    mutating func removeLast() -> ConnectionID? { entries.popLast()?.connection }
+
     func connection(of branch: BranchID) -> ConnectionID? { entry(of: branch)?.connection }
 
     func form(of branch: BranchID) -> BranchForm? { entry(of: branch)?.form }

@@ -119,7 +119,13 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             input.markDecoded(count)
         case nil: break
         }
-        if transport == nil, stage != .closed, !hasPostponedWork { disconnected() }
+        if transport == nil, stage != .closed, !hasPostponedWork { endNextSession() }
+    }
+
+    /// Ends one session of a connection whose socket has closed: first the branches, and then the main session. Each
+    /// branch can follow thousands of topics, so ending all of them at once could stall the loop.
+    private func endNextSession() {
+        if let branch = branches?.removeLast() { loop.closed(branch) } else { disconnected() }
     }
 
     /// Asks the scheduler for another turn if postponed work remains. Otherwise, resumes reading.
@@ -135,11 +141,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// stall the loop.
     override func disconnectIfLoopHasTime() -> Bool {
         guard !loop.isStopping else { return super.disconnectIfLoopHasTime() }
-        let result = loop.input.runImmediately {
-            disconnected()
-            return 0
-        }
-        return result != nil && stage == .closed
+        repeat {
+            guard loop.input.runIfTimeIsLeft({ endNextSession() }) else { return false }
+        } while stage != .closed && !hasPostponedWork
+        return stage == .closed
     }
 
     override func finishPostponedWork() { scheduleTurn() }
