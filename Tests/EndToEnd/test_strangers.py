@@ -6,6 +6,7 @@ import socket
 import threading
 from contextlib import ExitStack, suppress
 
+from bystanders import memory
 from cluster import LIMIT, Cluster, eventually
 from live import live
 
@@ -145,3 +146,22 @@ def test_replication_works_with_ten_thousand_long_filters_after_a_restart():
         with live(cluster[0]) as publisher:
             publish_replicated(publisher, 20)
         cluster.await_equal_vectors()
+
+
+def test_incomplete_frames_without_the_cluster_key_take_little_memory():
+    size = 2 << 20
+    with Cluster(2) as cluster, live(cluster[0]) as client, ExitStack() as stack:
+        node = cluster[0]
+        client.create("news")
+        members = node.call("GET", "/api/v1/cluster")[1]["members"]
+        boot = next(bytes.fromhex(member["boot"]) for member in members if member["name"] != node.name)
+        # This header claims that the frame is data from the other node.
+        frame = size.to_bytes(8, "big") + b"\1\2\0" + boot + b"\x7f" * 8 + bytes(size - 100)
+        host, port = node.bus.rsplit(":", 1)
+        before = memory(node, "VmHWM")
+        for _ in range(200):
+            stranger = stack.enter_context(socket.create_connection((host, int(port)), LIMIT))
+            with suppress(OSError):
+                stranger.sendall(GREETING + frame)
+        publish_replicated(client, 5)
+        assert memory(node, "VmHWM") - before < 100 << 20

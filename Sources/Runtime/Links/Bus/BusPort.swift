@@ -31,7 +31,8 @@ final class BusConnection {
 ///
 /// At most ``BusSettings/unauthenticatedLimit`` connections may be unauthenticated. If there are more, the port picks
 /// the address that has the most of them. It closes that address's oldest unauthenticated connection. So an attacker
-/// who floods the port from a few addresses loses only their own connections.
+/// who floods the port from a few addresses loses only their own connections. The port does the same if the
+/// unauthenticated connections buffer more than ``BusSettings/unauthenticatedBytes``.
 final class BusPort {
     /// When the process runs out of file descriptors, the port closes an unauthenticated connection to free one. If
     /// there is no such connection, the port stops accepting connections for this long.
@@ -84,6 +85,7 @@ final class BusPort {
         // Check `isOpen`, because processing a frame on one connection can close another connection.
         for connection in ready where connection.isOpen {
             if !read(connection, wants: wants, frame: frame) { close(connection) }
+            if connection.node == nil { limitUnauthenticatedMemory() }
         }
         let now = LinkClock.now()
         for connection in connections where expiry(of: connection) <= now { evict(connection) }
@@ -164,6 +166,15 @@ final class BusPort {
             BusConnection(descriptor: descriptor, source: source, limit: settings.receiveLimit, at: now))
         descriptors.append(pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0))
         if connections.count(where: { $0.node == nil }) > settings.unauthenticatedLimit, let stranger = nextToEvict {
+            evict(stranger)
+        }
+    }
+
+    /// A frame can only be authenticated when it is complete. Until then, anybody can make the port buffer it.
+    private func limitUnauthenticatedMemory() {
+        var held = connections.reduce(0) { $0 + ($1.node == nil ? $1.stream.heldBytes : 0) }
+        while held > settings.unauthenticatedBytes, let stranger = nextToEvict {
+            held -= stranger.stream.heldBytes
             evict(stranger)
         }
     }

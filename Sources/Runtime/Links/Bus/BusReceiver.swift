@@ -35,7 +35,7 @@ final class BusReceiver {
     /// Decides whether to buffer a partly received frame until the rest arrives.
     ///
     /// Handshake messages (hellos) and frames that belong to an open session are buffered. All other frames are dropped
-    /// and counted, so that unauthenticated senders cannot use up memory.
+    /// and counted. The header that names the session can be forged, so ``BusPort`` also limits the buffered bytes.
     private func wants(_ beginning: UnsafeRawBufferPointer, _ length: Int) -> Bool {
         switch SealedHeader.read(beginning) {
         case .failure(let reason): counters.drop(reason)

@@ -28,6 +28,9 @@ package struct FrameStream {
     /// Number of buffered bytes.
     package var keptBytes: Int { unfinished.count }
 
+    /// The memory of the buffer, in bytes. The buffer keeps its size after a frame is complete.
+    var heldBytes: Int { unfinished.capacity }
+
     /// Processes the next bytes, and calls `frame` for each frame that is complete.
     ///
     /// - Parameter wants: returns true to buffer an incomplete frame, or false to skip it. It receives the start of the
