@@ -211,3 +211,25 @@ def test_a_result_of_tiny_rows_takes_little_memory(one_loop):
     before = memory(one_loop, "VmHWM")
     assert count_rows(300_000) == 300_000  # 1.2 MB of JSON
     assert memory(one_loop, "VmHWM") - before < 24 << 20
+
+
+def cost_of_replies(node, wire, messages):
+    """Sends messages that get one reply each, and returns the CPU time that the node needs for them."""
+
+    def exchange():
+        wire.socket.sendall(b"".join(masked(0x81, json.dumps(each).encode()) for each in messages))
+        count = 0
+        while count < len(messages):
+            count += len(wire.receive())
+
+    return cpu_seconds(node, exchange)
+
+
+def test_a_rustydb_unsubscribe_does_not_cost_more_if_the_subscriptions_are_large(one_loop):
+    def cost(size):
+        topics = [f"{'a' * 240}{number * 37 % 100}/#" for number in range(size)]
+        with contextlib.closing(Wire(one_loop, "/api/v1/stream")) as wire:
+            cost_of_replies(one_loop, wire, [{"type": "subscribe", "payload": {"topics": topics}}] * 50)
+            return cost_of_replies(one_loop, wire, [{"type": "unsubscribe", "payload": {"topic": "a"}}] * 500)
+
+    assert cost(100) < cost(1) * TOLERANCE + 0.2

@@ -11,6 +11,8 @@ struct RustyDBSubscriptions {
         /// The client-assigned id as raw JSON, exactly as sent (a string keeps its quotes); `nil` for none.
         let id: [UInt8]?
         let topics: [TopicFilter]
+        /// `topics` in sorted order, if there is no id. A client names these topics to end such a subscription.
+        let sortedTopics: [TopicFilter]
         /// The number of topics for which the subscription is still pending.
         var waiting: Int
         /// The start cursor for each topic. A topic appears once, even if several filters match it.
@@ -45,7 +47,8 @@ struct RustyDBSubscriptions {
         }
         let branch = lastBranch.next { subscriptions[$0] != nil }
         lastBranch = branch
-        subscriptions[branch] = Subscription(id: id, topics: topics, waiting: topics.count)
+        subscriptions[branch] = Subscription(
+            id: id, topics: topics, sortedTopics: id == nil ? topics.sorted() : [], waiting: topics.count)
         return branch
     }
 
@@ -72,9 +75,10 @@ struct RustyDBSubscriptions {
     /// Removes the subscription that has the given `id`. If `id` is `nil`, removes the first subscription that has no
     /// id and whose topics are exactly `topics`.
     mutating func remove(_ id: [UInt8]?, _ topics: [TopicFilter]) -> BranchID? {
+        let sortedTopics = topics.sorted()
         let branch = subscriptions.keys.sorted().first { branch in
             guard let subscription = subscriptions[branch], subscription.id == id else { return false }
-            return id != nil || (!topics.isEmpty && subscription.topics.sorted() == topics.sorted())
+            return id != nil || (!topics.isEmpty && subscription.sortedTopics == sortedTopics)
         }
         if let branch { remove(branch) }
         return branch
