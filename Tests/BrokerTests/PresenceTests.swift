@@ -212,4 +212,30 @@ struct PresenceTests {
         }
         #expect(admitted == ["b", "c", "d", "e", "f"])
     }
+
+    @Test("refuses a change of user that exceeds the rate limit without visiting all topics of the member")
+    func costOfRefusedLogin() {
+        let costs = [30, 300].map { (count: Int) -> Int? in
+            let bench = bench()
+            let client = bench.open(0)
+            for number in 0..<count {
+                bench.create("room/\(number)")
+                bench.send(.follow("room/\(number)", presence: .member), from: client)
+            }
+            func logIn(as user: String) {
+                bench.send(.authenticate(token: user), from: client)
+                let (connection, reference, _) = bench.verifications.removeFirst()
+                let principal = Principal(user: user, roles: ["user"])
+                bench.run { $0.verified(connection, reference, .success(principal), at: bench.now, into: &$1) }
+            }
+            // These logins use up the limit.
+            for _ in 0..<100 { for user in ["ann", "bob"] { logIn(as: user) } }
+            _ = bench.lines(client)
+            let cost = bench.instructions { logIn(as: "carol") }
+            #expect(bench.lines(client).contains { $0.hasPrefix("refused") })
+            return cost
+        }
+        guard let few = costs[0], let many = costs[1] else { return }
+        #expect(many < few * 2)
+    }
 }

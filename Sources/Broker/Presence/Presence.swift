@@ -171,8 +171,10 @@ package struct Presence {
     ///
     /// - Returns: false if the limit is exceeded.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
-        let names = members[participant.connection]?.keys.sorted() ?? []
-        return names.allSatisfy { rates.charge(participant, in: $0, at: now) }
+        guard let names = members[participant.connection]?.keys else { return true }
+        // Sorting is slow, and a client can repeat a refused login as often as it likes. So check the limits first.
+        guard names.allSatisfy({ rates.allows(participant, in: $0, at: now) }) else { return false }
+        return names.sorted().allSatisfy { rates.charge(participant, in: $0, at: now) }
     }
 
     /// Updates a session's presence entries after it has authenticated as a different user. Entries that show a custom
