@@ -132,6 +132,18 @@ struct DeliveryBacklogTests {
         #expect(received() == Array(4...30))
     }
 
+    @Test("delivers a burst at once for a request that creates a topic, unless it is long", arguments: [30, 400])
+    func urgentDelivery(count: Int) {
+        for number in 1...count { _ = bench.ledger.publish([draft("\(number)")]) }
+        _ = bench.lines(bystander)
+        submit([publishToNewTopic], from: bystander, mayStopEarly: false)
+        let early = received()
+        #expect(early.count == min(count, 164))
+        #expect(bench.lines(bystander).contains { $0.hasPrefix("refused") } == (early.count < count))
+        finish()
+        #expect(early + received() == Array(1...count))
+    }
+
     @Test("delivers nothing past the fence, even for a request that needs a later record at once")
     func fence() {
         for number in 1...10 { _ = bench.ledger.publish([draft("\(number)")]) }

@@ -77,9 +77,12 @@ final class Deliverer: RecordDeliverer {
         deliverStep(&turn)
     }
 
-    /// Delivers all waiting records up to the ``DeliveryFence``. This can block the loop for seconds, so it is only for
-    /// work that cannot wait.
-    func deliverAll(_ turn: inout Turn) { deliverAll(through: context.ledger.drainMailbox(), &turn) }
+    /// Delivers waiting records for a request that cannot wait. Stops at the ``DeliveryFence``, or when the turn has
+    /// reached ``DeliveryBacklog/receiversPerUrgentTurn``.
+    func deliverUrgently(_ turn: inout Turn) {
+        backlog.append(restOfMailbox: context.ledger.drainMailbox())
+        deliverBacklog(upTo: backlog.receiversPerUrgentTurn, through: fence.limit, &turn)
+    }
 
     /// Delivers the records in the backlog, and then those in `batch`. Records behind the ``DeliveryFence`` stay in the
     /// backlog. The caller must first move all records from the loop's mailbox into `batch`.

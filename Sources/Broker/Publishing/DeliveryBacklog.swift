@@ -18,6 +18,11 @@ struct DeliveryBacklog {
     /// How many receivers one delivery step serves. A step never stops in the middle of a record, so it can exceed this
     /// number.
     let receiversPerStep: Int
+
+    /// Replaces ``receiversPerStep`` when a request needs a record and cannot wait. A limit is still needed, because
+    /// the effects of a turn stay in memory until the turn ends.
+    var receiversPerUrgentTurn: Int { max(receiversPerStep, 16_384) }
+
     private(set) var records: [Sequenced] = []
     /// The index of the first record that is not delivered yet.
     private(set) var start = 0

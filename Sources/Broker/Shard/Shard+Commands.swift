@@ -120,7 +120,7 @@ extension Shard {
     }
 
     /// Delivers the records that the shard has already taken from the event loop's mailbox, and then `batch`. There is
-    /// no time limit. `batch` must hold everything that was still in the mailbox.
+    /// no work limit, so an event loop must not call this. `batch` must hold everything that was still in the mailbox.
     package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

@@ -7,8 +7,8 @@ protocol RecordDeliverer: AnyObject {
     /// progress.
     func deliverPending(_ turn: inout Turn)
 
-    /// Delivers all waiting records up to the ``DeliveryFence``, however long that takes.
-    func deliverAll(_ turn: inout Turn)
+    /// Delivers waiting records up to the ``DeliveryFence``, with a higher work limit than one delivery step.
+    func deliverUrgently(_ turn: inout Turn)
 }
 
 /// Counts the presence entries that a shard has announced.
@@ -163,9 +163,8 @@ package final class ShardContext {
     /// consumer. Does nothing if a delivery is already in progress.
     func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
 
-    /// Delivers all waiting records up to the ``DeliveryFence``. This can block the loop for seconds, so it is only for
-    /// work that cannot wait.
-    func deliverAll(_ turn: inout Turn) { recordDeliverer?.deliverAll(&turn) }
+    /// Delivers waiting records for a request that cannot wait. Records can remain if the backlog is long.
+    func deliverUrgently(_ turn: inout Turn) { recordDeliverer?.deliverUrgently(&turn) }
 
     /// Returns the number to compare with this event loop's limit on presence entries, before `user` adds an entry.
     /// Each topic member, responder and group member has one entry.

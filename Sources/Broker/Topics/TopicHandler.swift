@@ -64,7 +64,7 @@ final class TopicHandler {
             try creationOnFirstUse(name, toDo: action, defaults: defaults, by: context.sessions[sessionIndex].principal)
         )
         // Look for the topic even if the creation failed. Another event loop may have created it first.
-        if context.find(name, &turn) == nil, context.isOutdated(name) { context.deliverAll(&turn) }
+        if context.find(name, &turn) == nil, context.isOutdated(name) { context.deliverUrgently(&turn) }
         if let topic = context.topics.index(of: name) { return topic }
         if context.isOutdated(name) { throw .loopIsBehind }
         if case .failure(let refusal) = result { throw refusal }
