@@ -52,6 +52,29 @@ struct FeedSweepTests {
         #expect(liveCount == Self.topicCount * Self.sessionCount)
     }
 
+    @Test("replays the messages that it has missed over several turns", arguments: [4, 70])
+    func replay(topicCount: Int) {
+        let bench = Bench()
+        let names = (0..<topicCount).map { "r/\($0)" }
+        for name in names { bench.create(name) }
+        let client = bench.open(0)
+        let sessions = (1...30).map { bench.branch($0, of: client) }
+        for session in sessions { bench.send(.follow("r/#"), from: session) }
+        bench.settle()
+        for session in sessions { bench.congest(session) }
+        bench.settle()
+        for session in sessions { _ = bench.lines(session) }
+        let busy = names.prefix(4)
+        for name in busy { for number in 1...200 { bench.publish(name, "\(number)") } }
+        bench.deliver()
+        for session in sessions { bench.drain(session) }
+        let early = sessions.map { bench.lines($0) }
+        #expect((1..<10_000).contains(early.joined().count))
+        bench.settle()
+        let expected = busy.flatMap { name in (1...200).map { "event \(name) A:\($0) \($0)" } }
+        for (session, lines) in zip(sessions, early) { #expect(lines + bench.lines(session) == expected) }
+    }
+
     @Test("can close before all its feeds have left live delivery")
     func closes() {
         for session in sessions { bench.congest(session) }

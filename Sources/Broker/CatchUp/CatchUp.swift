@@ -207,11 +207,24 @@ package final class CatchUp {
     /// Updates the feeds of a session that has become congested, or has drained. Many feeds take several rounds.
     private func updateFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
-        guard context.sessions[sessionIndex].feeds.count > FeedSweeps.immediateFeeds || sweeps.contains(connection)
-        else { return update(context.sessions[sessionIndex].feeds.keys.sorted()[...], of: sessionIndex, &turn) }
+        if context.sessions[sessionIndex].feeds.count <= FeedSweeps.immediateFeeds, !sweeps.contains(connection) {
+            let topics = context.sessions[sessionIndex].feeds.keys.sorted()
+            if topics.allSatisfy({ replayCost(sessionIndex, $0) == 0 }) {
+                return update(topics[...], of: sessionIndex, &turn)
+            }
+        }
         sweeps.start(for: connection, isCongested: context.sessions[sessionIndex].isCongested)
         // If the work limit is used up, the next round is already scheduled.
         if !sweeps.isExhausted { sweep(&turn) }
+    }
+
+    /// Estimates the work of replaying the recent messages that a feed has missed. A large message counts as several.
+    private func replayCost(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Int {
+        guard !context.sessions[sessionIndex].isCongested, let reading = feeds.reader(sessionIndex, topic),
+            let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
+            let recent = state.recent.after(reading.after)
+        else { return 0 }
+        return recent.reduce(0) { $0 + 1 + ($1.record.message?.payload.count ?? 0) / DeliveryBacklog.bytesPerReceiver }
     }
 
     private func update(_ topics: ArraySlice<TopicIndex>, of sessionIndex: SessionIndex, _ turn: inout Turn) {
@@ -223,7 +236,7 @@ package final class CatchUp {
     }
 
     private func sweep(_ turn: inout Turn) {
-        while let (sessionIndex, topics) = sweeps.nextPortion(in: context.sessions) {
+        while let (sessionIndex, topics) = sweeps.nextPortion(in: context.sessions, replayCost: replayCost) {
             update(topics, of: sessionIndex, &turn)
         }
         if sweeps.isExhausted { turn.schedule(.feedSweeps, at: turn.now.monotonic + TopicWork.pause) }

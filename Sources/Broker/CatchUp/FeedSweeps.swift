@@ -6,8 +6,10 @@ import Model
 /// When a session becomes congested, each of its feeds must switch from live delivery to the log. When the session has
 /// drained, each feed must catch up. A *sweep* is one such pass through the feeds of a session. The sessions take
 /// turns.
+///
+/// Work is counted in feeds. A feed that catches up may replay recent messages, and each counts as another feed.
 struct FeedSweeps {
-    /// A session with at most this many feeds needs no sweep. All its feeds are handled at once.
+    /// A session with at most this many feeds needs no sweep, unless it has messages to replay.
     static let immediateFeeds = 64
     /// How many feeds are handled before the event loop serves its sockets again.
     private static let feedsPerRound = 8_192
@@ -54,12 +56,21 @@ struct FeedSweeps {
     }
 
     /// Returns the next topics to handle, and their session. Returns nil if this round has no more work.
-    mutating func nextPortion(in sessions: Sessions) -> (session: SessionIndex, topics: ArraySlice<TopicIndex>)? {
+    ///
+    /// - Parameter replayCost: returns the work of replaying the recent messages for one feed.
+    mutating func nextPortion(in sessions: Sessions, replayCost: (SessionIndex, TopicIndex) -> Int)
+        -> (session: SessionIndex, topics: ArraySlice<TopicIndex>)?
+    {
         while !isExhausted, let connection = turns.popFirst() {
             guard let sweep = sweeps[connection], let session = sessions.index(of: connection) else { continue }
             let topics = sweep.topics ?? list(sessions[session].feeds.keys.sorted(), of: connection)
-            let portion = topics.prefix(Self.feedsPerPortion)
-            left -= portion.count
+            var (end, work) = (topics.startIndex, 0)
+            while end < topics.endIndex, work < Self.feedsPerPortion {
+                work += 1 + replayCost(session, topics[end])
+                end += 1
+            }
+            let portion = topics[..<end]
+            left -= work
             if portion.count < topics.count {
                 sweeps[connection] = Sweep(topics: topics[portion.endIndex...])
                 turns.append(connection)
