@@ -345,7 +345,8 @@ package final class FrontLoop {
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
         waitingInputs.append(needing: sequence, bytes: bytes, input)
         shard.holdRecords(after: waitingInputs.nextSequence)
-        while waitingInputs.isFull, advanceWaitingInputs() { executeEffects() }
+        // In the middle of an effect, new effects cannot run and pile up. A later call then makes room in the queue.
+        while waitingInputs.isFull, effects.count < Self.deferredEffects, advanceWaitingInputs() { executeEffects() }
         if !isDeliveryDue { deliver() }
     }
 
@@ -634,6 +635,8 @@ package final class FrontLoop {
 
     /// The `effects` array is reused unless its capacity has grown beyond this limit.
     private static let keptEffects = 256
+    /// When this many effects are waiting to run, the loop stops delivering records for a full ``WaitingInputs`` queue.
+    private static let deferredEffects = 65_536
 
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
     private func executeEffects() {
