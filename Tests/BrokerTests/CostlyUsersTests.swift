@@ -67,6 +67,20 @@ struct CostlyUsersTests {
         #expect(bench.closes.isEmpty)
     }
 
+    @Test("does not blame a user for the members of a queue group")
+    func queueGroup() {
+        bench.ledger.isMailboxFilling = true
+        for index: UInt32 in 0..<100 {
+            bench.send(.follow("t", group: Command.GroupOptions(name: "g")), from: bench.open(index, eve))
+            bench.replicate()
+            _ = bench.announced()
+            bench.settle()
+        }
+        #expect(bench.shard.subscriptionCount == 100)
+        deliverBurst(of: 2_000)
+        #expect(bench.closes.isEmpty)
+    }
+
     @Test("blames nobody if the filters belong to many users, or to anonymous clients", arguments: [false, true])
     func manyUsers(areAnonymous: Bool) {
         bench.ledger.isMailboxFilling = true

@@ -72,12 +72,16 @@ final class CostlyUsers {
             guard let sessionIndex = context.sessions.index(of: connection) else { continue }
             sample.add(steps: 1, of: context.sessions[sessionIndex], wasSent: true)
         }
+        let filter = TopicFilter(message.topic)
         for connection in context.topics[topic].selective {
             guard let sessionIndex = context.sessions.index(of: connection),
                 let feed = context.sessions[sessionIndex].feeds[topic]
             else { continue }
             let (steps, wasSent) = (max(1, feed.selectors?.count ?? 1), feed.unseen[partition] < message.offset)
-            sample.add(steps: steps, of: context.sessions[sessionIndex], wasSent: wasSent)
+            // A queue group member skips every message here, because it gets its messages from the group. It has no
+            // filter to blame, so it counts as an ordinary receiver.
+            let isMember = context.sessions[sessionIndex].subscriptions[filter]?.isMember == true
+            sample.add(steps: steps, of: context.sessions[sessionIndex], wasSent: wasSent || isMember)
         }
         return sample
     }
