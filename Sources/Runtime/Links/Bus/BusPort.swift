@@ -144,7 +144,7 @@ final class BusPort {
             if descriptor >= 0 {
                 admit(descriptor, at: now)
             } else if errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM {
-                guard let stranger = nextToEvict else { return acceptsFrom = now + Self.pause }
+                guard let stranger = nextToEvict(among: connections) else { return acceptsFrom = now + Self.pause }
                 evict(stranger)
             } else if errno == EAGAIN {
                 return
@@ -165,15 +165,18 @@ final class BusPort {
         connections.append(
             BusConnection(descriptor: descriptor, source: source, limit: settings.receiveLimit, at: now))
         descriptors.append(pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0))
-        if connections.count(where: { $0.node == nil }) > settings.unauthenticatedLimit, let stranger = nextToEvict {
-            evict(stranger)
-        }
+        guard connections.count(where: { $0.node == nil }) > settings.unauthenticatedLimit else { return }
+        if let stranger = nextToEvict(among: connections) { evict(stranger) }
     }
 
     /// A frame can only be authenticated when it is complete. Until then, anybody can make the port buffer it.
+    ///
+    /// Connections that buffer nothing stay open. Closing them would free no memory, and one of them may be a peer that
+    /// is about to send its handshake.
     private func limitUnauthenticatedMemory() {
         var held = connections.reduce(0) { $0 + ($1.node == nil ? $1.stream.heldBytes : 0) }
-        while held > settings.unauthenticatedBytes, let stranger = nextToEvict {
+        while held > settings.unauthenticatedBytes {
+            guard let stranger = nextToEvict(among: connections.filter { $0.stream.heldBytes > 0 }) else { return }
             held -= stranger.stream.heldBytes
             evict(stranger)
         }
@@ -181,8 +184,8 @@ final class BusPort {
 
     /// The next connection to close. Unauthenticated connections are grouped by address, and this is the oldest one in
     /// the largest group.
-    private var nextToEvict: BusConnection? {
-        let strangers = connections.filter { $0.node == nil }
+    private func nextToEvict(among candidates: [BusConnection]) -> BusConnection? {
+        let strangers = candidates.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)
         let most = counts.values.max()
         return strangers.first { counts[$0.source] == most }
