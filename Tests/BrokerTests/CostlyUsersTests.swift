@@ -24,6 +24,12 @@ struct CostlyUsersTests {
         }
     }
 
+    /// Opens one connection that has 100 subscriptions with a filter.
+    private func subscribeOneConnection(of principal: Principal) {
+        let connection = bench.open(1_000, principal)
+        subscribe(filtered) { bench.branch($0, of: connection) }
+    }
+
     private func deliverBurst(of count: Int) {
         for _ in 0..<count { bench.publish("t", "1") }
         repeat { bench.run { $0.deliverStep(takingAtMost: 512, at: bench.now, into: &$1) } } while bench.shard.isBehind
@@ -31,19 +37,19 @@ struct CostlyUsersTests {
 
     @Test("disconnects the user whose filters cause the work, and serves the others")
     func filters() {
-        subscribe(filtered) { bench.open($0, eve) }
+        subscribeOneConnection(of: eve)
         let bystander = bench.open(100)
         bench.send(.follow("t", conditions: [.event("new-message")]), from: bystander)
         bench.settle()
         _ = bench.lines(bystander)
         deliverBurst(of: 16_000)
-        #expect(bench.closes == Array(repeating: "1013 your subscriptions delay the node's other clients", count: 100))
+        #expect(Set(bench.closes) == ["1013 your subscriptions delay the node's other clients"])
         #expect(bench.lines(bystander).count == 16_000)
     }
 
     @Test("forgets a user's work when it has caught up")
     func separateBursts() {
-        subscribe(filtered) { bench.open($0, eve) }
+        subscribeOneConnection(of: eve)
         for _ in 0..<2 { deliverBurst(of: 8_000) }
         #expect(bench.closes.isEmpty)
     }
@@ -55,14 +61,14 @@ struct CostlyUsersTests {
         let branches = subscribe(.follow("t")) { bench.branch($0, of: connection) }
         deliverBurst(of: 2_000)
         #expect(!bench.closes.isEmpty)
-        // The first copy for a connection is no extra work, so the first branch stays live until the connection ends.
-        #expect(branches.map { bench.lines($0).count < 2_000 } == [false] + Array(repeating: true, count: 99))
+        // Four copies for a connection are no extra work, so four branches stay live until the connection ends.
+        #expect(branches.count { bench.lines($0).count == 2_000 } == 4)
     }
 
-    @Test("blames nobody for sending each message once to each connection", arguments: [false, true])
-    func largeAudience(hasFilters: Bool) {
+    @Test("blames nobody for many connections with one subscription each", arguments: [nil, "new-message", "never"])
+    func largeAudience(event: String?) {
         bench.ledger.isMailboxFilling = true
-        subscribe(.follow("t", conditions: hasFilters ? [.event("new-message")] : [])) { bench.open($0, eve) }
+        subscribe(.follow("t", conditions: event.map { [.event($0)] } ?? [])) { bench.open($0, eve) }
         deliverBurst(of: 2_000)
         #expect(bench.closes.isEmpty)
     }
@@ -81,10 +87,10 @@ struct CostlyUsersTests {
         #expect(bench.closes.isEmpty)
     }
 
-    @Test("blames nobody if the filters belong to many users, or to anonymous clients", arguments: [false, true])
-    func manyUsers(areAnonymous: Bool) {
+    @Test("does not blame anonymous clients")
+    func anonymous() {
         bench.ledger.isMailboxFilling = true
-        subscribe(filtered) { bench.open($0, Principal(user: areAnonymous ? "" : "u\($0)", roles: ["user"])) }
+        subscribeOneConnection(of: Principal(user: "", roles: ["user"]))
         #expect(bench.shard.subscriptionCount == 100)
         deliverBurst(of: 2_000)
         #expect(bench.closes.isEmpty)
@@ -93,7 +99,7 @@ struct CostlyUsersTests {
     @Test("does not blame a user who causes only half of the work")
     func half() {
         bench.ledger.isMailboxFilling = true
-        subscribe(filtered) { bench.open($0, eve) }
+        subscribeOneConnection(of: eve)
         subscribe(.follow("t"), from: 100) { bench.open($0) }
         deliverBurst(of: 1_000)
         #expect(bench.closes.isEmpty)

@@ -3,10 +3,8 @@ import Model
 /// Disconnects a user whose subscriptions keep the event loop far behind. Its clients can reconnect and resume.
 ///
 /// *Work* is counted in steps: one step checks one message against one subscription, or sends it to one subscriber.
-/// Sending a message once to a connection is the broker's job, so no user is blamed for it, however large the audience
-/// is. All other steps are the user's *extra work*:
-/// - checking a subscription that does not get the message;
-/// - sending the message to the same connection again, for example for a second GraphQL subscription.
+/// The first few steps for each connection are free, so no user is blamed for having many connections. All further
+/// steps are the user's *extra work*. They come from many subscriptions of one connection that match the same topic.
 ///
 /// The clock plays no part, so a busy machine does not get anybody disconnected. Anonymous clients are never
 /// disconnected, because the node cannot tell which of them belong together.
@@ -45,11 +43,11 @@ final class CostlyUsers {
     func loopCaughtUp() { (stepsSinceSample, lead) = (0, 0) }
 
     /// Call this right after delivering a message, if more records are waiting.
-    func count(steps: Int, for item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+    func count(steps: Int, for message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
         stepsSinceSample += steps
         guard stepsSinceSample >= Self.stepsPerSample else { return }
         let votes = exchange(&stepsSinceSample, with: 0)
-        let sample = examine(message, in: item.record.partition(of: message), topic)
+        let sample = examine(message, in: topic)
         guard let (user, extra) = sample.extraWork.first(where: { $0.value.steps > sample.steps / 2 }),
             extra.steps >= Self.leastExtraSteps
         else {
@@ -64,24 +62,19 @@ final class CostlyUsers {
     }
 
     /// Finds out who caused the work for the message that was just delivered.
-    private func examine(_ message: Message, in partition: Partition, _ topic: TopicIndex) -> Sample {
+    private func examine(_ message: Message, in topic: TopicIndex) -> Sample {
         let branches = feeds.listedBranches(of: topic)
         let consumerCount = consumers.hasFilters ? consumers.receivers(ofMessageIn: message.topic).count : 0
         var sample = Sample(steps: context.topics[topic].listedCount - branches.count + consumerCount)
         for connection in branches {
             guard let sessionIndex = context.sessions.index(of: connection) else { continue }
-            sample.add(steps: 1, of: context.sessions[sessionIndex], wasSent: true)
+            sample.add(steps: 1, of: context.sessions[sessionIndex])
         }
-        let filter = TopicFilter(message.topic)
         for connection in context.topics[topic].selective {
             guard let sessionIndex = context.sessions.index(of: connection),
                 let feed = context.sessions[sessionIndex].feeds[topic]
             else { continue }
-            let (steps, wasSent) = (max(1, feed.selectors?.count ?? 1), feed.unseen[partition] < message.offset)
-            // A queue group member skips every message here, because it gets its messages from the group. It has no
-            // filter to blame, so it counts as an ordinary receiver.
-            let isMember = context.sessions[sessionIndex].subscriptions[filter]?.isMember == true
-            sample.add(steps: steps, of: context.sessions[sessionIndex], wasSent: wasSent || isMember)
+            sample.add(steps: max(1, feed.selectors?.count ?? 1), of: context.sessions[sessionIndex])
         }
         return sample
     }
@@ -97,20 +90,25 @@ final class CostlyUsers {
 
 /// The work for one message.
 private struct Sample {
+    /// The number of steps for each connection that are not extra work.
+    private static let freeSteps = 4
+
     private(set) var steps: Int
     /// For each user, the number of extra steps and the sessions that caused them.
     private(set) var extraWork: [String: (steps: Int, sessions: [ConnectionID])] = [:]
-    /// The connections that have been sent the message.
-    private var served: Set<ConnectionID> = []
+    /// The steps for each connection so far.
+    private var connectionSteps: [ConnectionID: Int] = [:]
 
     /// - Parameter steps: the steps for which nobody is blamed.
     init(steps: Int) { self.steps = steps }
 
-    mutating func add(steps count: Int, of session: Session, wasSent: Bool) {
+    mutating func add(steps count: Int, of session: Session) {
         steps += count
         guard !session.principal.isAnonymous else { return }
-        let isFirstCopy = wasSent && served.insert(session.root ?? session.connection).inserted
-        let extra = isFirstCopy ? count - 1 : count
+        let connection = session.root ?? session.connection
+        let total = connectionSteps[connection, default: 0] + count
+        connectionSteps[connection] = total
+        let extra = min(count, total - Self.freeSteps)
         guard extra > 0 else { return }
         extraWork[session.principal.user, default: (0, [])].steps += extra
         extraWork[session.principal.user]?.sessions.append(session.connection)

@@ -108,7 +108,7 @@ final class Deliverer: RecordDeliverer {
             else { continue }
             let steps = deliver(item, message, topic, &turn)
             if steps > 0, next < batch.count || backlog.hasMoreInMailbox {
-                costlyUsers.count(steps: steps, for: item, message, topic, &turn)
+                costlyUsers.count(steps: steps, for: message, topic, &turn)
             }
             if steps > 0 { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
