@@ -147,6 +147,21 @@ struct ManyTopicsTests {
         #expect(bench.lines(alice) == ["ended z PERMISSION_DENIED"])
     }
 
+    @Test("sends no request of a forbidden topic that the access check has not reached")
+    func uncheckedResponder() {
+        bench.create("z", mask: .ownerOnly)
+        let (responder, requester) = (bench.open(1), bench.open(2))
+        for command in [Command.follow("a/#"), .follow("z", responds: true)] {
+            bench.send(command, from: responder)
+            _ = bench.announced()
+            bench.settle()
+        }
+        bench.send(.assume(Principal(user: "guest", roles: ["user"])), from: responder)
+        _ = bench.lines(responder)
+        bench.send(.request(Command.Ask(topic: topic("z"), payload: [0x31])), from: requester)
+        #expect(bench.lines(responder) == ["ended z PERMISSION_DENIED"])
+    }
+
     @Test("sends no page from the log of a forbidden topic that the access check has not reached")
     func uncheckedPage() {
         bench.create("z", mask: .ownerOnly)

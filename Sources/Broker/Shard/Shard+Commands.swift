@@ -153,14 +153,18 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         context.applyTopicChanges(&turn)
         switch peerMessage {
-        case .request(let request): requests.deliverToResponder(request, &turn)
+        case .request(let request):
+            subscriptionLifecycle.enforceChangedRights(inTopicNamed: request.topic, &turn)
+            requests.deliverToResponder(request, &turn)
         case .reply(let id, let payload, let isLast, let session):
             requests.replied(id, payload, isLast: isLast, from: session, &turn)
         case .failed(let id, let reason, let session): requests.failed(id, reason, from: session, &turn)
         case .unanswered(let id, let reason, let session): requests.unanswered(id, reason, from: session, &turn)
         case .withdrawn(let id, let connection, let session):
             requests.withdrawn(id, from: connection, session: session, &turn)
-        case .work(let work): groupMembers.deliverOrHold(.queueGroup(work), &turn)
+        case .work(let work):
+            subscriptionLifecycle.enforceChangedRights(inTopicNamed: work.key.topic, &turn)
+            groupMembers.deliverOrHold(.queueGroup(work), &turn)
         case .deliveryAcknowledged(let id, let session): groups.acknowledged(id, by: session, &turn)
         case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &turn)
         case .ackTimedOut(let id, let connection, let session):

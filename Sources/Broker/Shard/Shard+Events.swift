@@ -177,9 +177,7 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         context.applyTopicChanges(&turn)
         for event in events {
-            if let topic = context.topics.index(of: event.key.scope.topic) {
-                subscriptionLifecycle.enforceChangedRights(in: topic, &turn)
-            }
+            subscriptionLifecycle.enforceChangedRights(inTopicNamed: event.key.scope.topic, &turn)
             switch event.key.scope.kind {
             case .member: presence.memberChanged(event, &turn)
             case .subscribers: presence.subscriberCountChanged(event.key.scope.topic, to: event.count, &turn)

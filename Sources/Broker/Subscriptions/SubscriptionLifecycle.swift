@@ -405,6 +405,11 @@ final class SubscriptionLifecycle {
         for sessionIndex in unchecked { checkFeedAccess(sessionIndex, topic, &turn) }
     }
 
+    /// Like ``enforceChangedRights(in:_:)``. Does nothing if the topic does not exist.
+    func enforceChangedRights(inTopicNamed name: TopicName, _ turn: inout Turn) {
+        if let topic = context.topics.index(of: name) { enforceChangedRights(in: topic, &turn) }
+    }
+
     /// Starts the session's next postponed wildcard subscription. Does nothing while the session is at the limit
     /// ``ShardSettings/ConnectionSettings/pendingStarts``.
     func resumePostponedStarts(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
