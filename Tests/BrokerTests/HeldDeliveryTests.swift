@@ -59,6 +59,35 @@ extension GroupTests {
         #expect(declineCount(bench) == 0)
     }
 
+    @Test("decline a delivery of a forbidden topic that the access check has not reached", arguments: [false, true])
+    func uncheckedMember(isHeld: Bool) {
+        // The access check needs several turns for the other topics, and reaches "work" last.
+        let bench = bench { $0.topics.perTurn = 4 }
+        for number in 0..<30 { bench.create("a/\(number)") }
+        bench.create("work", mask: .ownerOnly)
+        let member = join(bench, 0)
+        bench.send(.follow("a/#"), from: member.client)
+        bench.settle()
+        let peer = TestLedger(home: TestLedger.origin(2))
+        peer.replicate(from: bench.ledger)
+        receiveWork(1, from: peer, bench, member)
+        #expect(given(bench, member) == ["work work B:1 1 of g"])
+
+        if isHeld {
+            _ = peer.changeTopic(topic("a/0"), retention: nil, permission: .standard)
+            receiveWork(2, from: peer, bench, member)
+        }
+        bench.send(.assume(Principal(user: "guest", roles: ["user"])), from: member.client)
+        if isHeld {
+            bench.ledger.replicate(from: peer)
+            bench.wait(.milliseconds(1))
+        } else {
+            receiveWork(2, from: peer, bench, member)
+        }
+        #expect(given(bench, member).isEmpty)
+        #expect(declineCount(bench) == 1)
+    }
+
     @Test("decline a waiting delivery at once when its member leaves")
     func heldDeliveryOfClosedMember() {
         let (bench, member, peer) = missingChange(to: .standard)

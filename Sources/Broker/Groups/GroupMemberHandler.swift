@@ -43,7 +43,10 @@ final class GroupMemberHandler {
     /// Rechecks the ``HeldDeliveries``, which wait until this node has the latest changes to their topics. If the
     /// changes have arrived, sends the delivery to the group member. If the delivery has waited too long, returns it to
     /// the group.
-    func heldDeliveriesAreDue(_ turn: inout Turn) {
+    ///
+    /// - Parameter enforceChangedRights: ends the subscriptions of clients that have lost the right to a topic. A
+    ///   member can lose that right while its delivery waits.
+    func heldDeliveriesAreDue(_ turn: inout Turn, enforceChangedRights: (TopicName, inout Turn) -> Void) {
         var positions: [Origin: UInt64] = [:]
         for origin in heldDeliveries.origins { positions[origin] = context.ledger.registryPosition(of: origin) }
         context.applyTopicChanges(&turn)
@@ -55,7 +58,10 @@ final class GroupMemberHandler {
                 && record.message.map { outdated.contains($0.topic) } != true
         })
         let expired = heldDeliveries.remove(where: { $0.deadline <= now })
-        for delivery in ready { deliverNow(delivery, &turn) }
+        for delivery in ready {
+            if case .queueGroup(let work) = delivery { enforceChangedRights(work.key.topic, &turn) }
+            deliverNow(delivery, &turn)
+        }
         for delivery in expired { decline(delivery, &turn) }
         if !heldDeliveries.isEmpty { turn.schedule(.heldDeliveries, at: now + HeldDeliveries.checkInterval) }
     }

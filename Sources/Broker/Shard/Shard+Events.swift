@@ -150,7 +150,9 @@ extension Shard {
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .groups: groups.groupsAreDue(&turn)
             case .groupRecord(let id, let sequence): subscriptionHandler.awaitGroupRecord(id, through: sequence, &turn)
-            case .heldDeliveries: groupMembers.heldDeliveriesAreDue(&turn)
+            case .heldDeliveries:
+                groupMembers.heldDeliveriesAreDue(
+                    &turn, enforceChangedRights: subscriptionLifecycle.enforceChangedRights(inTopicNamed:_:))
             case .consumer(let id, let deadline): consumerHandler.consumerIsDue(id, deadline, &turn)
             case .consumerGroup(let key): consumerHandler.placeDispatcher(of: key, &turn)
             case .directory(let deadline): consumerHandler.directoryIsDue(deadline, &turn)
