@@ -201,6 +201,11 @@ def test_a_command_that_is_not_allowed_is_refused(nodes, raw, command, channel, 
     assert raw(nodes[0], "ann").ask(command, channel=channel, token=given, data=1) == code
 
 
+def test_a_subscription_token_for_another_spelling_of_the_user_is_refused(nodes, raw, name):
+    kim, channel = raw(nodes[0], "Kim"), f"${name}"
+    assert kim.ask("subscribe", channel=channel, token=signed("\N{KELVIN SIGN}im", channel=channel)) == 3500
+
+
 def test_a_namespace_does_not_open_private_topics_tables_or_pusher_channels(nodes, raw):
     with live(nodes[0], token("ann", ["user"])) as owner:
         owner.create("diary")

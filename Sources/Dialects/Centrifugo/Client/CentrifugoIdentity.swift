@@ -80,7 +80,8 @@ struct CentrifugoIdentity {
             throw Self.error(error, otherwise: .permissionDenied)
         }
         guard let token else { return nil }
-        guard token.channel.utf8.elementsEqual(channel.name.utf8), token.user == user else {
+        // Compare bytes. `==` would accept another Unicode spelling, which may be another user or channel.
+        guard token.channel.utf8.elementsEqual(channel.name.utf8), token.user.utf8.elementsEqual(user.utf8) else {
             throw CentrifugoError(.invalidToken, "the subscription token is for another channel or user")
         }
         return token.grant
