@@ -155,6 +155,19 @@ def test_an_mqtt_client_that_has_left_takes_over_no_session(node):
         assert new.subscribe("order", 1) == 1
 
 
+def test_a_publish_far_behind_the_connect_of_an_mqtt_client_that_has_left_arrives(node):
+    packets, no_op = mqtt.Packets(), masked(0x82, b"")
+    with connection(node) as old, live(node) as subscriber:
+        subscriber.create("order")
+        subscriber.subscribe("order")
+        old.sendall(upgrade(node, "/mqtt", "Sec-WebSocket-Protocol: mqtt"))
+        assert b" 101 " in old.recv(4_096)
+        # The node handles CONNECT before it decodes the frame with PUBLISH, so it opens no session.
+        connect, publish = masked(0x82, packets.connect("device")), masked(0x82, packets.publish("order", b"1", 1))
+        leave_with_postponed_input(node, old, no_op, connect + no_op * 1_100 + publish)
+        assert subscriber.event()["data"] == 1
+
+
 def test_a_session_that_outlives_its_socket_counts_towards_the_address_behind_a_proxy(monkeypatch):
     monkeypatch.setenv("ROOST_LOOPS", "1")
     limit = 3

@@ -273,6 +273,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// reconnected already, and such a request would take the consumer away from its new connection.
     ///
     /// Drops nothing if the protocol adapter has buffered input, because that input may be waiting for the consumer.
+    /// Input that has not reached the adapter does not count. MQTT still publishes the messages in it, without a
+    /// consumer (``Dialect/finalRequests()``).
     private func droppingConsumerOpenings(
         from requests: [(connection: ConnectionID, request: Request)]
     ) -> [(connection: ConnectionID, request: Request)] {
