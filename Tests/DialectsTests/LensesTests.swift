@@ -26,7 +26,13 @@ struct LensesTests {
         conversation.encode(reply, to: request.reference).map { String(decoding: $0, as: UTF8.self) }
     }
 
-    private func chunk(_ columns: [QueryColumn], _ rows: [QueryRow], _ end: QueryEnd? = nil) -> Reply {
+    /// - Parameter reserving: the field names that belong to the first message column.
+    private func chunk(
+        _ columns: [QueryColumn], _ rows: [QueryRow], _ end: QueryEnd? = nil, reserving: [String] = []
+    ) -> Reply {
+        var names = ReservedNames()
+        let owner = columns.firstIndex { $0.role == .message } ?? 0
+        for name in reserving { names.reserve(Array(name.utf8), for: owner) }
         var figures = QueryFigures()
         figures.id = "6a29ef99-3914-4640-b0dc-ec4a07c7ffc5"
         var source = QueryFigures.Source(topic: Self.payments)
@@ -36,7 +42,8 @@ struct LensesTests {
         figures.elapsed = .milliseconds(5)
         figures.started = WallTime(milliseconds: 1_678_901_355_694)
         figures.limits = QueryLimits(time: .seconds(3_600), bytes: 209_715_200, idle: .seconds(20))
-        return .rows(QueryChunk(number: 0, columns: columns, rows: rows, figures: figures, end: end))
+        return .rows(
+            QueryChunk(number: 0, columns: columns, reservedNames: names, rows: rows, figures: figures, end: end))
     }
 
     private struct Unexpected: Error {}
@@ -73,12 +80,26 @@ struct LensesTests {
         let request = try ask(#"{"sql": "SELECT *, 1 AS a FROM cc_payments"}"#)
         let message = "{" + Array(repeating: #""a":0"#, count: 20_000).joined(separator: ",") + "}"
         let row = QueryRow(values: [.json(Array(message.utf8)), .integer(1)])
-        let second = QueryColumn(name: "a", taken: [Array("a".utf8)])
-        let reply = chunk([QueryColumn(name: "_value", role: .message), second], [row])
+        let reply = chunk(
+            [QueryColumn(name: "_value", role: .message), QueryColumn(name: "a")], [row], reserving: ["a"])
         var last: String?
         expectNoQuadraticWork { last = encode(reply, to: request).last }
         let record = try #require(last)
         #expect(record.contains(#""value":{"a":0,"a_1":0,"a_2":0,"#) && record.contains(#","a_19999":0,"a_20000":1}"#))
+    }
+
+    @Test("skips thousands of reserved names without trying them again in every row", arguments: [1, 2])
+    func reservedNames(first: Int) throws {
+        let request = try ask(#"{"sql": "SELECT *, 1 AS x FROM a, b"}"#)
+        let message = QueryColumn(name: "_value", role: .message)
+        let row = QueryRow(values: [.json(Array("{}".utf8)), .json(Array(#"{"x":0}"#.utf8)), .integer(1)])
+        let reply = chunk(
+            [message, message, QueryColumn(name: "x")], Array(repeating: row, count: 1_000),
+            reserving: ["x"] + (first...100_000).map { "x_\($0)" })
+        var texts: [String] = []
+        expectNoQuadraticWork { texts = encode(reply, to: request) }
+        let value = first == 1 ? #""value":{"x_100001":0,"x_100002":1}"# : #""value":{"x_1":0,"x_100001":1}"#
+        #expect(texts.filter { $0.contains(value) }.count == 1_000)
     }
 
     @Test("returns columns as an object, without metadata for aggregates")
@@ -180,18 +201,17 @@ struct LensesTests {
     @Test("returns the fields of joined messages in one object, each with its own name")
     func joins() throws {
         let request = try ask(#"{"sql": "SELECT *, 1 AS id FROM a JOIN b USING (id)"}"#)
-        let taken: Set<[UInt8]> = [Array("id".utf8), Array("rare".utf8)]
         let columns = [
             QueryColumn(name: "_key", role: .key), QueryColumn(name: "_value", role: .message),
-            QueryColumn(name: "_key", role: .key), QueryColumn(name: "_value", role: .message, taken: taken),
-            QueryColumn(name: "id", taken: taken),
+            QueryColumn(name: "_key", role: .key), QueryColumn(name: "_value", role: .message),
+            QueryColumn(name: "id"),
         ]
         let messages = [#"{"id": 1, "a": [1.0]}"#, #"{"rare": 2, "a": null}"#].map { QueryValue.json(Array($0.utf8)) }
         let rows = [
             QueryRow(values: [.text("k"), messages[0], .text("l"), messages[1], .integer(3)]),
             QueryRow(values: [.text("k"), messages[0], .null, .null, .bool(true)]),
         ]
-        let texts = encode(chunk(columns, rows), to: request)
+        let texts = encode(chunk(columns, rows, reserving: ["id", "rare"]), to: request)
         #expect(
             texts[1].contains(#""data":{"value":{"id":1,"a":[1.0],"rare_1":2,"a_1":null,"id_1":3},"rownum":0}"#),
             "\(texts[1])")

@@ -145,6 +145,29 @@ def test_a_large_row_counts_towards_the_memory_of_a_query_with_its_size_as_json(
     assert status == 400 and "more memory than allowed" in str(answer)
 
 
+def test_the_field_names_of_many_topics_count_towards_the_memory_of_a_query(guarded):
+    def message(topic):
+        return {"id": 1} | {f"{topic}_{number}_".ljust(40, "k"): 0 for number in range(3_900)}
+
+    def last_frames(topics, condition):
+        sql = f"SELECT * FROM {' CROSS JOIN '.join(topics)} WHERE {condition}"
+        return conversation(guarded, {"sql": sql})[-2:]
+
+    topics = [f"t{number}" for number in range(60)]
+    for topic in topics:
+        publish(guarded, topic, [message(topic)])
+
+    record, _ = last_frames(topics[:3], "1")
+    assert record["data"]["value"] == message("t0") | message("t1") | message("t2") | {"id_1": 1, "id_2": 1}
+    # With 26 topics, the names fit into the limit only if the node's copy of them is not counted.
+    for count in (26, 60):
+        error, _ = last_frames(topics[:count], "0")
+        assert error["type"] == "ERROR" and "more memory than allowed" in error["data"], (count, error)
+    # A query without * also collects the field names of its topics.
+    sql = " UNION ALL ".join(f"SELECT {topic}.id FROM {topic}" for topic in topics)
+    assert "more memory than allowed" in ask(guarded, sql)[-1]
+
+
 def live_frames(node, sql):
     """Yields the frames of a live query as they arrive, so that a test can fail although the query never ends."""
     connection, text = lenses(node, {"sql": sql, "live": True}, compression=None, close_timeout=0)

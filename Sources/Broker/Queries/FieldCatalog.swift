@@ -16,6 +16,10 @@ package struct FieldCatalog: Sendable {
     /// The JSON reader may alter keys longer than 256 bytes (see `streamSafe`). With this limit, such keys never enter
     /// the catalog.
     private static let pathLimit = 256
+    /// The approximate memory for one path, without its steps and its key, in bytes.
+    private static let nodeBytes = 256
+    /// The approximate extra memory for a path that has members, in bytes.
+    private static let objectBytes = 320
 
     /// What was found at one path.
     private struct Node {
@@ -73,6 +77,8 @@ package struct FieldCatalog: Sendable {
     package private(set) var count = 0
     /// Whether the catalog holds every field that was found. False once a size limit is exceeded.
     package private(set) var isComplete = true
+    /// The approximate memory that the catalog uses, in bytes. It never decreases.
+    package private(set) var memorySize = 0
 
     package init() {}
 
@@ -121,6 +127,9 @@ package struct FieldCatalog: Sendable {
         // lookup could also be very slow if the key has many Unicode combining marks.
         if key.utf8.count <= Self.pathLimit, let known = nodes[fieldIndex].members[key] { return known }
         guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
+        if nodes[fieldIndex].members.isEmpty { memorySize += Self.objectBytes }
+        // The key is stored twice: as it is, and in lowercase.
+        memorySize += 2 * key.utf8.count
         nodes[fieldIndex].members[key] = member
         nodes[fieldIndex].folded[key.foldedSQLName, default: []].append(member)
         nodes[fieldIndex].levelCounts.insert(key.utf8.reduce(1) { $1 == UInt8(ascii: ".") ? $0 + 1 : $0 })
@@ -140,7 +149,9 @@ package struct FieldCatalog: Sendable {
             isComplete = false
             return nil
         }
-        nodes.append(Node(steps: nodes[fieldIndex].steps + [step], isInArray: isInArray, pathBytes: pathBytes))
+        let steps = nodes[fieldIndex].steps + [step]
+        nodes.append(Node(steps: steps, isInArray: isInArray, pathBytes: pathBytes))
+        memorySize += Self.nodeBytes + steps.count * MemoryLayout<FieldPath.Step>.stride
         return nodes.count - 1
     }
 

@@ -5,6 +5,8 @@ package struct QueryChunk: Sendable {
     /// The number of this chunk, starting at 0. Chunks that only report progress are not counted.
     package let number: Int
     package let columns: [QueryColumn]
+    /// The field names that belong to the columns. They are the same in all chunks of a result.
+    package let reservedNames: ReservedNames
     /// The rows of this chunk. The list can be empty in the last chunk, and in chunks that only report progress.
     package let rows: [QueryRow]
     /// The progress of the query.
@@ -13,10 +15,12 @@ package struct QueryChunk: Sendable {
     package let end: QueryEnd?
 
     package init(
-        number: Int, columns: [QueryColumn], rows: [QueryRow], figures: QueryFigures, end: QueryEnd?
+        number: Int, columns: [QueryColumn], reservedNames: ReservedNames = ReservedNames(), rows: [QueryRow],
+        figures: QueryFigures, end: QueryEnd?
     ) {
         self.number = number
         self.columns = columns
+        self.reservedNames = reservedNames
         self.rows = rows
         self.figures = figures
         self.end = end
@@ -29,12 +33,6 @@ package struct QueryColumn: Sendable, Equatable {
     /// Whether the column holds a message's key, a whole message, or an ordinary value. Some protocols show these
     /// differently.
     package let role: Role
-    /// The field names that earlier columns already use. A `SELECT *` over a join merges the top-level fields of
-    /// several messages into one object. To avoid a clash, a field from this column is renamed if its name is in this
-    /// set.
-    ///
-    /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
-    package let taken: Set<[UInt8]>
 
     package enum Role: Sendable {
         case plain
@@ -44,10 +42,9 @@ package struct QueryColumn: Sendable, Equatable {
         case message
     }
 
-    package init(name: String, role: Role = .plain, taken: Set<[UInt8]> = []) {
+    package init(name: String, role: Role = .plain) {
         self.name = name
         self.role = role
-        self.taken = taken
     }
 }
 

@@ -10,6 +10,7 @@ struct LensesAnswer {
     private var id = ""
     private var rowNumber: Int64 = 0
     private var hasMetadata = false
+    private var names = LensesFieldNames()
 
     static let end = Array(#"{"type":"END"}"#.utf8)
 
@@ -25,7 +26,7 @@ struct LensesAnswer {
             hasMetadata = true
             texts.append(metadata(chunk))
         }
-        for row in chunk.rows { texts.append(record(row, chunk.columns)) }
+        for row in chunk.rows { texts.append(record(row, of: chunk)) }
         guard let end = chunk.end else {
             if chunk.rows.isEmpty {
                 texts.append(sendsStats ? stats(chunk.figures) : Array(#"{"type":"HEARTBEAT"}"#.utf8))
@@ -70,14 +71,14 @@ struct LensesAnswer {
         }
     }
 
-    private mutating func record(_ row: QueryRow, _ columns: [QueryColumn]) -> [UInt8] {
+    private mutating func record(_ row: QueryRow, of chunk: QueryChunk) -> [UInt8] {
         var writer = JSONWriter(reservingCapacity: 256)
         writer.beginObject()
         writer.key("type")
         writer.string("RECORD")
         writer.key("data")
         writer.beginObject()
-        values(row, columns, to: &writer)
+        values(row, of: chunk, to: &writer)
         if let origin = row.origin {
             writer.key("metadata")
             writer.beginObject()
@@ -121,7 +122,8 @@ struct LensesAnswer {
     /// - A single column that holds a whole message, as in `SELECT *`, is written as it is.
     /// - Otherwise `value` is an object with one field per column. Columns that hold whole messages are flattened into
     ///   it.
-    private func values(_ row: QueryRow, _ columns: [QueryColumn], to writer: inout JSONWriter) {
+    private mutating func values(_ row: QueryRow, of chunk: QueryChunk, to writer: inout JSONWriter) {
+        let columns = chunk.columns
         let keys = columns.indices.filter { columns[$0].role == .key }
         if keys.count == 1, row.values[keys[0]] != .null {
             writer.key("key")
@@ -130,7 +132,7 @@ struct LensesAnswer {
         writer.key("value")
         let shown = columns.indices.filter { columns[$0].role != .key }
         if shown.count == 1, columns[shown[0]].role == .message { return writer.value(row.values[shown[0]]) }
-        var names: [[UInt8]: Int] = [:]
+        names.startRow()
         var room = Self.flattenedByteLimit
         writer.beginObject()
         for index in shown {
@@ -143,13 +145,13 @@ struct LensesAnswer {
                 {
                     room -= bytes.count
                     for (key, value) in view.members() {
-                        writer.key(Self.unique(key, column.taken, &names))
+                        writer.key(names.unique(key, in: index, avoiding: chunk.reservedNames))
                         writer.raw(value.bytes)
                     }
                     continue
                 }
             }
-            writer.key(Self.unique(column.name, column.taken, &names))
+            writer.key(names.unique(column.name, in: index, avoiding: chunk.reservedNames))
             writer.value(value)
         }
         writer.endObject()
@@ -158,24 +160,6 @@ struct LensesAnswer {
     /// How many bytes of messages may be flattened into one result row: 2 MiB. Flattening more would block the event
     /// loop for too long. A message that does not fit is written as a nested object.
     private static let flattenedByteLimit = 2 << 20
-
-    /// Returns `name`, or a numbered name such as `name_1` if `name` is already in use.
-    ///
-    /// Names are compared as bytes, because hashing a `String` with many combining marks is slow.
-    ///
-    /// - Parameter names: maps each name used so far to its highest suffix, for example to 2 after `name_2`. The search
-    ///   for a free name starts at that number, so it stays fast even with thousands of duplicates.
-    private static func unique(_ name: String, _ taken: Set<[UInt8]>, _ names: inout [[UInt8]: Int]) -> String {
-        let bytes = Array(name.utf8)
-        var (unique, number) = (bytes, names[bytes] ?? 0)
-        while taken.contains(unique) || names[unique] != nil {
-            number += 1
-            unique = bytes + Array("_\(number)".utf8)
-        }
-        names[bytes] = number
-        names[unique] = names[unique] ?? 0
-        return String(decoding: unique, as: UTF8.self)
-    }
 
     static let noMetadata = Array(#"{"type":"METADATA","data":{"fields":[]}}"#.utf8)
 

@@ -14,6 +14,7 @@ final class QueryExecution {
     private let source: QuerySource
     private let guardian: QueryGuard
     private let memory: QueryMemory
+    private let settings: QuerySettings
     private let logger: Logger
     /// The memory that the worker has reserved, in bytes.
     private var reserved = 0
@@ -22,6 +23,7 @@ final class QueryExecution {
         self.guardian = guardian
         self.memory = memory
         source = service.source
+        settings = service.settings
         var logger = service.logger
         logger[metadataKey: "user"] = "\(task.user)"
         self.logger = logger
@@ -62,6 +64,7 @@ final class QueryExecution {
                 guard shape.nameBytes <= limit else {
                     throw .refusal(.queryWrong("the names of the columns are longer than the limit of \(limit) bytes"))
                 }
+                guard memory.reserve(shape.memorySize) else { throw .refusal(.queryWrong(settings.memorySentence)) }
                 self.shape = shape
             case .report(let report):
                 guard report.readings.count == readers.count else { throw invalidMessage() }

@@ -282,7 +282,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private func deliverRows(end: QueryEnd? = nil) {
         guardian.figures.elapsed = LinkClock.now() - began
         let chunk = QueryChunk(
-            number: number, columns: columns, rows: rows, figures: guardian.figures, end: end)
+            number: number, columns: columns, reservedNames: execution?.shape?.reservedNames ?? ReservedNames(),
+            rows: rows, figures: guardian.figures, end: end)
         if !rows.isEmpty || end != nil { number += 1 }
         (rows, bytes) = ([], 0)
         memory.release(largeRowMemory.sent)
@@ -366,6 +367,12 @@ extension ResultShape {
 
     /// The size of all column names as JSON.
     var nameBytes: Int { columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize } }
+
+    /// The approximate memory that the node needs for the shape, in bytes. The reserved names count twice, because the
+    /// protocol may keep an entry of its own for each name.
+    var memorySize: Int {
+        nameBytes + columns.count * MemoryLayout<QueryColumn>.stride + 2 * reservedNames.memorySize
+    }
 }
 
 extension QueryValue {

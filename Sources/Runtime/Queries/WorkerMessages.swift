@@ -30,6 +30,7 @@ struct WorkerAssignment {
 /// What the node must know about a prepared statement.
 package struct ResultShape {
     let columns: [QueryColumn]
+    let reservedNames: ReservedNames
     /// Whether a live query can process new messages without reading the earlier ones again.
     let isIncremental: Bool
 }
@@ -232,39 +233,32 @@ extension BatchRequest {
 extension ResultShape {
     /// SQLite's limit on the columns of a result.
     private static let columnLimit = 2_000
-    /// The maximum number of different names in ``QueryColumn/taken``.
-    private static let takenLimit = 1 << 18
+    /// The maximum number of reserved names. It is enough for the field catalogs of all tables in a statement.
+    private static let reservedNameLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 
-    // `QueryColumn.taken` holds the field names that earlier columns already use, so it grows from column to column. To
-    // save space, encode only the names that are new in each column. Key columns do not use `taken`.
     fileprivate func encode(into writer: inout ByteWriter) {
-        var taken: Set<[UInt8]> = []
         writer.list(columns) { writer, column in
             writer.string(column.name)
             writer.count(Self.roles.firstIndex(of: column.role) ?? 0)
-            let added = column.taken.count > taken.count ? Array(column.taken.subtracting(taken)) : []
-            writer.list(added) { $0.blob($1) }
-            taken.formUnion(added)
+        }
+        writer.list(Array(reservedNames.columns)) { writer, entry in
+            writer.blob(entry.key)
+            writer.count(entry.value)
         }
         writer.flag(isIncremental)
     }
 
     fileprivate static func decode(from reader: inout ByteReader) throws -> ResultShape {
-        var taken: Set<[UInt8]> = []
-        var additions = 0
         let columns = try reader.list(upTo: columnLimit) { reader in
-            let name = try reader.string()
-            let role = roles[try reader.count(upTo: roles.count - 1)]
-            let added = try reader.list(upTo: takenLimit - taken.count) { Array(try $0.lengthPrefixed()) }
-            if !added.isEmpty {
-                additions += 1
-                guard additions <= SQLStatement.tableLimit else { throw FormatError.invalid("names of fields") }
-                taken.formUnion(added)
-            }
-            return QueryColumn(name: name, role: role, taken: role == .key ? [] : taken)
+            QueryColumn(name: try reader.string(), role: roles[try reader.count(upTo: roles.count - 1)])
         }
-        return ResultShape(columns: columns, isIncremental: try reader.flag())
+        var reservedNames = ReservedNames()
+        for _ in 0..<(try reader.count(upTo: reservedNameLimit)) {
+            let name = Array(try reader.lengthPrefixed())
+            reservedNames.reserve(name, for: try reader.count(upTo: columnLimit))
+        }
+        return ResultShape(columns: columns, reservedNames: reservedNames, isIncremental: try reader.flag())
     }
 }
 

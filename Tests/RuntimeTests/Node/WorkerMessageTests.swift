@@ -15,8 +15,8 @@ struct WorkerMessageTests {
         [0, 2, 16, 1, 1, 5, 1, 9, 100], [0, 3, 0, 0, 0, 0, 1],
         // Memory: reserve and release.
         [1, 0x80, 0x01], [2, 7],
-        // A result with the column "a", after a column that has the field "b".
-        [3, 1, 1, 0x61, 2, 1, 1, 0x62, 1],
+        // A result with the column "a", which reserves the field name "b".
+        [3, 1, 1, 0x61, 2, 1, 1, 0x62, 0, 1],
         // A report with an integer, its origin, the figures of one topic, and the failure "x".
         [4, 1, 2, 7, 1, 1, 2, 3, 4, 5, 1, 6, 7, 3, 1, 0x78],
         report([0]), report([1, 1]), report([3, 0, 0, 0, 0, 0, 0, 0, 0]), report([4, 1, 0x61]),
@@ -32,6 +32,8 @@ struct WorkerMessageTests {
         ("a huge release", [2] + largest),
         ("a huge number of columns", [3] + largest),
         ("an unknown role of a column", [3, 1, 1, 0x61, 3, 0, 0]),
+        ("a huge number of reserved names", [3, 0] + largest),
+        ("a name reserved for a huge column number", [3, 0, 1, 1, 0x62] + largest + [0]),
         ("a huge number of rows", [4] + largest),
         ("a huge figure", [4, 0, 1] + largest + [0, 0]),
         ("an unknown state", [4, 0, 0, 4]),

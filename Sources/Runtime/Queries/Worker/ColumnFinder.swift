@@ -14,6 +14,8 @@ struct ColumnFinder {
     private static let listed = 12
     /// An "unknown field" error suggests a correction only for names of at most this many bytes.
     private static let longestName = 100
+    /// The approximate memory for one column of one table, without its name, in bytes.
+    private static let columnBytes = 256
 
     private let tables: [TopicTable]
     private let statement: SQLStatement
@@ -96,6 +98,7 @@ struct ColumnFinder {
 
     private mutating func add(_ column: TopicColumn, _ name: String, to table: Int) throws(QueryStop) {
         guard let same = named[table].first(where: { $0.name.isSameSQLName(as: name) }) else {
+            try tables[table].reserveMemory(Self.columnBytes + 2 * name.utf8.count)
             named[table].append((name, column))
             return
         }

@@ -7,11 +7,12 @@ import Model
 final class QueryPlan {
     let tables: [TopicTable]
     let cursor: QueryCursor
-    let columns: [QueryColumn]
+    private let columns: [QueryColumn]
+    private let reservedNames: ReservedNames
     /// Whether each result row comes from exactly one message. If so, the statement also selects `originColumns`.
     let hasSourceMessage: Bool
     /// Whether a live query can process new messages without reading the earlier ones again.
-    let isIncremental: Bool
+    private let isIncremental: Bool
     private let database: QueryDatabase
     private let rowBytes: Int
     /// For each result column, its source table and column; nil for a computed column.
@@ -65,13 +66,17 @@ final class QueryPlan {
             let column = tables[origin.table].columns[origin.column]
             if names[index] == column.name { names[index] = column.title }
         }
-        columns =
+        let columns =
             query.columns == .fields
-            ? names.map { QueryColumn(name: $0) } : try Self.shortened(names, origins, tables, statement)
+            ? names.map { QueryColumn(name: $0) } : Self.shortened(names, origins, tables, statement)
+        self.columns = columns
+        reservedNames = try Self.reserveNames(for: columns, origins, tables)
         asksForMessages = query.columns == .messages
         isCompound = statement.isCompound
         rowBytes = settings.rowBytes
     }
+
+    var shape: ResultShape { ResultShape(columns: columns, reservedNames: reservedNames, isIncremental: isIncremental) }
 
     /// Refuses topics whose names differ only in case. Topic names are case-sensitive, but SQL table names are not.
     private static func refuseSimilarNames(_ topics: [String]) throws(QueryStop) {
@@ -113,28 +118,14 @@ final class QueryPlan {
     /// occurs twice, a number is added to it.
     private static func shortened(
         _ names: [String], _ origins: [(table: Int, column: Int)?], _ tables: [TopicTable], _ statement: SQLStatement
-    ) throws(QueryStop) -> [QueryColumn] {
+    ) -> [QueryColumn] {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// With `SELECT *`, a column can hold a whole message. This set collects the top-level field names from such
-        /// columns as the loop visits them.
-        var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
-            if statement.hasStar, let origin, let column, column.isVisible {
-                if column.column == .key {
-                    columns.append(QueryColumn(name: name, role: .key))
-                } else {
-                    columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // In a join, one row can contain several messages whose fields have the same names. Remember this
-                    // message's field names, so that the later messages can rename their fields. Skip this if the row
-                    // has only two columns: one key and one message.
-                    if names.count > 2 {
-                        let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
-                        for key in found { keys.insert(Array(key.utf8)) }
-                    }
-                }
+            if statement.hasStar, let column, column.isVisible {
+                columns.append(QueryColumn(name: name, role: column.column == .key ? .key : .message))
                 continue
             }
             var short = name
@@ -149,9 +140,28 @@ final class QueryPlan {
                 counts[short] = count
                 unique = "\(short)_\(count)"
             }
-            columns.append(QueryColumn(name: unique, taken: keys))
+            columns.append(QueryColumn(name: unique))
         }
         return columns
+    }
+
+    /// Reserves the top-level field names of each column that holds a whole message. The names count towards the
+    /// query's memory limit.
+    private static func reserveNames(
+        for columns: [QueryColumn], _ origins: [(table: Int, column: Int)?], _ tables: [TopicTable]
+    ) throws(QueryStop) -> ReservedNames {
+        var names = ReservedNames()
+        var visited: Set<Int> = []
+        // The last column needs no reservation, because no column follows it.
+        for index in columns.indices.dropLast() where columns[index].role == .message {
+            guard let origin = origins[index], visited.insert(origin.table).inserted else { continue }
+            let (table, oldSize) = (tables[origin.table], names.memorySize)
+            for key in try table.fields(ofNewest: TopicTable.sample).messages.keys {
+                names.reserve(Array(key.utf8), for: index)
+            }
+            try table.reserveMemory(names.memorySize - oldSize)
+        }
+        return names
     }
 
     /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.

@@ -36,7 +36,7 @@ package enum QueryWorker {
         confine(assignment.settings)
         do throws(QueryStop) {
             let plan = try QueryPlan(assignment, node: node, progress: progress, memory: memory)
-            node.send(.prepared(ResultShape(columns: plan.columns, isIncremental: plan.isIncremental)))
+            node.send(.prepared(plan.shape))
             while true {
                 while try plan.cursor.step() { progress.append(try plan.row()) }
                 plan.reset()

@@ -17,7 +17,7 @@ final class TopicCursor {
         self.table = table
     }
 
-    deinit { table.releaseCursorMemory(reserved) }
+    deinit { table.releaseMemory(reserved) }
 
     /// Starts a scan of the whole topic, or of a time range.
     func scan(from: WallTime?, until: WallTime?) throws(QueryStop) {
@@ -59,7 +59,7 @@ final class TopicCursor {
     private func reserveMemory() throws(QueryStop) {
         let size = (topicScan?.memorySize ?? 0) + (row?.payload.count ?? 0)
         guard size > reserved else { return }
-        try table.reserveCursorMemory(size - reserved)
+        try table.reserveMemory(size - reserved)
         reserved = size
     }
 

@@ -25,6 +25,9 @@ struct TopicFields {
     /// The number of known fields.
     var size: Int { messages.size + keys.size }
 
+    /// The approximate memory that the fields use, in bytes. It never decreases.
+    var memorySize: Int { messages.memorySize + keys.memorySize }
+
     mutating func read(_ row: MessageRow) {
         if let view = try? JSONView(parsing: row.payload) { messages.read(view) }
         // If the row's key is not JSON, treat it as a plain value without fields.

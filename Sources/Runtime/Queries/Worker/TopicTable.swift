@@ -70,14 +70,14 @@ final class TopicTable {
         lookupBytes += bytes
     }
 
-    /// Reserves memory for a cursor on this table. The cursor must return it with ``releaseCursorMemory(_:)``.
-    func reserveCursorMemory(_ bytes: Int) throws(QueryStop) {
+    /// Counts bytes towards the query's memory limit, until ``releaseMemory(_:)`` is called or the query ends.
+    func reserveMemory(_ bytes: Int) throws(QueryStop) {
         guard memory.reserve(bytes) else {
             throw .refusal(.queryWrong(settings.memorySentence))
         }
     }
 
-    func releaseCursorMemory(_ bytes: Int) { memory.release(bytes) }
+    func releaseMemory(_ bytes: Int) { memory.release(bytes) }
 
     // MARK: Columns
 
@@ -163,8 +163,14 @@ final class TopicTable {
         defer { countsMessages = true }
         var scan = TopicScan(self, start: .newest(count))
         while let row = try scan.next() { fields.read(row) }
-        known[count] = fields
+        try remember(fields, ofNewest: count)
         return fields
+    }
+
+    /// Keeps the fields until the query ends. They count towards the query's memory limit.
+    private func remember(_ fields: TopicFields, ofNewest count: Int) throws(QueryStop) {
+        try reserveMemory(fields.memorySize - (known[count]?.memorySize ?? 0))
+        known[count] = fields
     }
 
     /// Looks for a field with this name in recent messages. Tries a small sample first, which is enough for most names.
@@ -194,7 +200,7 @@ final class TopicTable {
             fields.read(row)
             if fields.size > size { wanted.removeAll { fields.has($0) } }
         }
-        known[Self.sample] = fields
+        try remember(fields, ofNewest: Self.sample)
     }
 
     // MARK: Lookups

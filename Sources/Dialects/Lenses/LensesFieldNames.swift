@@ -1,0 +1,45 @@
+import Broker
+
+/// Gives each field of a result row a name of its own. If `id` is already in use, the field becomes `id_1`.
+///
+/// Use one value for all rows of a result. Names are compared as bytes, because hashing a `String` with many combining
+/// marks is slow.
+struct LensesFieldNames {
+    /// Maps each name in the current row to its highest number, for example `id` to 2 after `id_2`. The search for a
+    /// free name continues from that number, so it stays fast even with thousands of duplicates.
+    private var used: [[UInt8]: Int] = [:]
+    /// Remembers where each series of reserved names ends. If `id_1` to `id_900` are reserved, it maps `id_1` to 901.
+    /// Without it, every row would have to try all 900 names again. It has at most one entry for each reserved name.
+    private var shortcuts: [[UInt8]: Int] = [:]
+
+    mutating func startRow() { used = [:] }
+
+    /// Returns `name`, or a numbered name if the row already uses `name` or an earlier column has reserved it.
+    mutating func unique(_ name: String, in column: Int, avoiding reserved: ReservedNames) -> String {
+        let bytes = Array(name.utf8)
+        guard used[bytes] != nil || reserved.contains(bytes, before: column) else {
+            used[bytes] = 0
+            return name
+        }
+        var (unique, number) = (bytes, used[bytes] ?? 0)
+        repeat {
+            (unique, number) = firstUnreserved(bytes, from: number + 1, reserved)
+        } while used[unique] != nil
+        used[bytes] = number
+        used[unique] = 0
+        return String(decoding: unique, as: UTF8.self)
+    }
+
+    /// Returns the first numbered form of `name` that no column has reserved. The search starts at the number `start`.
+    private mutating func firstUnreserved(
+        _ name: [UInt8], from start: Int, _ reserved: ReservedNames
+    ) -> (name: [UInt8], number: Int) {
+        func numbered(_ number: Int) -> [UInt8] { name + Array("_\(number)".utf8) }
+        let first = numbered(start)
+        guard reserved.contains(first) else { return (first, start) }
+        var number = shortcuts[first] ?? start
+        while reserved.contains(numbered(number)) { number += 1 }
+        shortcuts[first] = number
+        return (numbered(number), number)
+    }
+}
