@@ -177,16 +177,6 @@ package struct FrontPort: Sendable {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }
 
-    /// The loop's connections and HTTP calls, each with its estimated memory.
-    func evictionCandidates() async -> [EvictionCandidate] { await ask { $0.evictionCandidates() } ?? [] }
-
-    /// Frees memory by closing the given connections and HTTP requests. Closes them in batches, so that the loop can
-    /// keep serving its other clients.
-    func evict(_ targets: [EvictionTarget]) async {
-        var rest = targets[...]
-        while !rest.isEmpty { rest = await ask { [rest] loop in loop.evict(rest) } ?? [] }
-    }
-
     /// Returns a refusal if the principal may not see statistics and connections.
     func refusalOfMonitoring(to principal: Principal) async -> Refusal? {
         await ask { $0.refusalOfMonitoring(to: principal) } ?? .draining

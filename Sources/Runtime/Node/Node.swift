@@ -116,7 +116,7 @@ package enum Node {
         var listeners: [FrontListener] = []
         let mqttListeners: [FrontListener]
         let front: Front
-        var memoryGuard: Task<Void, Never>?
+        var memoryGuard: MemoryGuard?
         do {
             front = try await Front.start(
                 group: group, settings: settings, shardSettings: ShardSettings(configuration),
@@ -134,7 +134,7 @@ package enum Node {
             // Start watching memory before joining the cluster. Joining can take minutes, and the data that arrives
             // from peers during that time could fill the memory.
             memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
-                Task { await MemoryGuard(limit: limit, ports: ports, ledger: ledger, logger: logger).run() }
+                MemoryGuard(limit: limit, ports: ports, logger: logger) { ledger.setShortOfMemory($0) }
             }
             // Join only after all ports are bound. Otherwise a node that fails to start could become a cluster member.
             try await engine.join { start.isStopRequested }
@@ -144,8 +144,7 @@ package enum Node {
                 for listener in listeners + mqttListeners { try await listener.startAccepting() }
             }
         } catch {
-            memoryGuard?.cancel()
-            await memoryGuard?.value
+            memoryGuard?.stop()
             await endpoint?.close()
             await engine.stop(timeout: .zero)
             throw failure(error, configuration)
@@ -169,8 +168,7 @@ package enum Node {
             case nil: outcome = .stopped
             }
         }
-        memoryGuard?.cancel()
-        await memoryGuard?.value
+        memoryGuard?.stop()
         let stop = NodeStop(
             front: front, engine: engine, listeners: listeners + mqttListeners, group: group, logger: logger)
         await stop.run(outcome ?? .stopped, window: configuration.drainWindow)

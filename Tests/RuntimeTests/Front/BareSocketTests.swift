@@ -1,20 +1,11 @@
 import Broker
 import Model
 import Runtime
-import let Simulator.testTimeout
 import Testing
 
 @Suite("A connection that starts without a channel")
 struct BareSocketTests {
     private let admin = Principal(user: "op", roles: [AccessPolicy.admin])
-
-    private func waitUntil(_ condition: () async throws -> Bool) async throws {
-        let deadline = ContinuousClock.now + testTimeout
-        while try await !condition() {
-            try #require(ContinuousClock.now < deadline)
-            try await Task.sleep(for: .milliseconds(5))
-        }
-    }
 
     /// Connects as a client behind a proxy. Returns nil if the node refuses the connection.
     private static func connect(to port: UInt16) -> BlockingSocket? {

@@ -18,12 +18,12 @@ struct FrontFixture {
 
     static func run(
         settings: FrontSettings = FrontSettings(), shardSettings: ShardSettings = ShardSettings(),
-        anonymous: String? = AccessPolicy.admin, mail: EndlessMail? = nil,
+        anonymous: String? = AccessPolicy.admin, mail: EndlessMail? = nil, loops: Int = 1,
         _ body: (FrontFixture) async throws -> Void
     ) async throws {
         var settings = settings
         settings.waitForBusyClients()
-        let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+        let group = MultiThreadedEventLoopGroup(numberOfThreads: loops)
         let key = TokenKey.secret(Array("0123456789abcdef0123456789abcdef".utf8))
         let node = LoneNode(mail: mail)
         let front = try await Front.start(
@@ -79,6 +79,15 @@ struct FrontFixture {
     }
 }
 
+/// Waits until `condition` is true. Fails the test if that takes too long.
+func waitUntil(_ condition: () async throws -> Bool) async throws {
+    let deadline = ContinuousClock.now + testTimeout
+    while try await !condition() {
+        try #require(ContinuousClock.now < deadline)
+        try await Task.sleep(for: .milliseconds(5))
+    }
+}
+
 extension FrontSettings {
     /// Extends the timeouts for silent clients, so that none expires on a busy machine. Timeouts that the test has set
     /// itself stay unchanged.
@@ -130,7 +139,7 @@ final class RawConnection {
     }
 }
 
-/// A node with a single event loop, which has the ledger to itself.
+/// A node in which each event loop has a ledger to itself.
 final class LoneNode: NodeServices {
     let identity = NodeIdentity(id: NodeID(rawValue: 1), name: "lone", cluster: "test")
     private let mail: EndlessMail?

@@ -2,12 +2,19 @@
 package struct ConnectionMemory: Sendable {
     package let owner: QuotaOwner
     package let address: NetworkAddress?
-    package let bytes: Int
+    package private(set) var bytes: Int
 
     /// - Parameter user: empty for an anonymous client.
     package init(user: String, address: NetworkAddress?, bytes: Int) {
         owner = QuotaOwner(user: user, address: address)
         (self.address, self.bytes) = (address, bytes)
+    }
+
+    /// Returns a copy that counts only the memory beyond `earlierBytes`.
+    func growth(since earlierBytes: Int) -> ConnectionMemory {
+        var growth = self
+        growth.bytes = max(0, bytes - earlierBytes)
+        return growth
     }
 }
 

@@ -18,6 +18,8 @@ enum EvictionTarget: Sendable {
 
 /// An ``EvictionTarget`` and its estimated memory.
 struct EvictionCandidate: Sendable {
+    /// Identifies the same connection or HTTP call in a later estimate.
+    let id: ObjectIdentifier
     let target: EvictionTarget
     let memory: ConnectionMemory
 }
@@ -39,12 +41,13 @@ extension FrontLoop {
             var bytes = Self.idleBytes + session.bytes + client.heldBytes
             if case .channel(let context) = client.transport { bytes += tlsBytes(of: context.channel) }
             let memory = ConnectionMemory(user: session.user, address: client.address, bytes: bytes)
-            candidates.append(EvictionCandidate(target: .client(connection), memory: memory))
+            candidates.append(
+                EvictionCandidate(id: ObjectIdentifier(client), target: .client(connection), memory: memory))
         }
         for socket in poller.clientSockets where socket.reader is Sniffer {
             let memory = ConnectionMemory(user: "", address: socket.peer?.subscriber, bytes: Self.idleBytes)
             let target = EvictionTarget.socket(NIOLoopBound(socket, eventLoop: eventLoop))
-            candidates.append(EvictionCandidate(target: target, memory: memory))
+            candidates.append(EvictionCandidate(id: ObjectIdentifier(socket), target: target, memory: memory))
         }
         for channel in sessionlessChannels.all {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
@@ -52,13 +55,15 @@ extension FrontLoop {
             let bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + unsent + tlsBytes(of: channel)
             let address = NetworkAddress(channel.remoteAddress)?.subscriber
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
-            candidates.append(EvictionCandidate(target: .channel(channel), memory: memory))
+            candidates.append(
+                EvictionCandidate(id: ObjectIdentifier(channel), target: .channel(channel), memory: memory))
         }
         for (connection, call) in sessions.httpCalls {
             guard let session = self.memory(of: connection, branches: []) else { continue }
             let bytes = Self.idleBytes + session.bytes + call.heldBytes
             let estimate = ConnectionMemory(user: session.user, address: call.address, bytes: bytes)
-            candidates.append(EvictionCandidate(target: .httpCall(connection), memory: estimate))
+            candidates.append(
+                EvictionCandidate(id: ObjectIdentifier(call), target: .httpCall(connection), memory: estimate))
         }
         return candidates
     }
@@ -67,9 +72,10 @@ extension FrontLoop {
         (try? channel.pipeline.syncOperations.handler(type: TLSThrottle.self))?.heldBytes ?? 0
     }
 
-    /// Closes `targets` in order. Stops early once it has run for as long as `evictionTime` (20 ms). Returns the
-    /// targets that it did not get to.
-    func evict(_ targets: ArraySlice<EvictionTarget>) -> ArraySlice<EvictionTarget> {
+    /// Closes `targets` in order. Pauses after each `evictionTime` (20 ms), so that the loop can serve its other
+    /// clients. Calls `done` at the end, unless the loop stops first.
+    func evict(_ targets: ArraySlice<EvictionTarget>, then done: @escaping @Sendable () -> Void) {
+        guard !isStopping else { return }
         let end = NIODeadline.now() + Self.evictionTime
         var rest = targets
         while let target = rest.popFirst() {
@@ -81,7 +87,7 @@ extension FrontLoop {
             }
             if NIODeadline.now() >= end { break }
         }
-        return rest
+        if rest.isEmpty { done() } else { pause.then { [rest] in self.evict(rest, then: done) } }
     }
 
     /// Closes a client's connection if the node is short of memory (see ``OutputGuard``) and much of the client's

@@ -1,6 +1,6 @@
 import CMalloc
 import Logging
-import NIOCore
+import Model
 
 /// Keeps a node below its memory limit by closing the connections that use the most memory. Redis calls this *client
 /// eviction*.
@@ -12,53 +12,51 @@ import NIOCore
 ///
 /// Topics and rows can use more memory than ``MemoryShares`` predicts, for example if topic names are unusually long.
 /// Closing connections does not free that memory. The guard then makes the node refuse new topics and rows.
-struct MemoryGuard: Sendable {
-    /// The memory limit of the process in bytes.
-    let limit: Int
-    let ports: [FrontPort]
-    let ledger: SharedLedger
-    let logger: Logger
+///
+/// The guard has its own thread, so it keeps working while Swift's cooperative thread pool is busy. It also keeps
+/// working while an event loop is blocked (``EvictionRound``).
+package struct MemoryGuard: Sendable {
+    /// The ways to measure the memory of the process, in bytes. Tests replace them.
+    package struct Gauge: Sendable {
+        fileprivate let resident: @Sendable () -> Int
+        fileprivate let inUse: @Sendable () -> Int
 
-    /// The fastest expected growth of memory use, in bytes per millisecond (about 2 GB/s). It determines how long the
-    /// guard can safely sleep between measurements.
-    private static let growthRate = 2 << 20
-    /// The shortest and the longest time between two measurements of memory use, in milliseconds.
-    private static let intervals = 50...2_000
-    private static let warningInterval: Duration = .seconds(60)
-
-    /// Watches the memory until the task is cancelled.
-    func run() async {
-        var nextWarning = ContinuousClock.now
-        var emergency = MemoryEmergency(limit: limit)
-        while !Task.isCancelled {
-            let resident = Int(clamping: ProcessUsage.memory)
-            let interval = (limit - resident) / Self.growthRate
-            var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
-            if resident <= limit {
-                emergency = MemoryEmergency(limit: limit)
-                ledger.setShortOfMemory(false)
-            } else {
-                let start = ContinuousClock.now
-                let used = Self.trimHeap()
-                let isEmergency = emergency.isReached(at: used)
-                let hasEvicted = used > limit ? await evict(used: used, isEmergency: isEmergency) : false
-                if !hasEvicted { ledger.setShortOfMemory(used > limit) }
-                // If no connection was closed, memory use may stay high and this expensive check will keep repeating.
-                // Sleep long enough that the checks take at most a tenth of the time.
-                if !hasEvicted { pause = max(pause, (ContinuousClock.now - start) * 10) }
-                if used > limit, !hasEvicted, start >= nextWarning {
-                    nextWarning = start + Self.warningInterval
-                    logger.warning(
-                        """
-                        the node is above limits.memory-bytes, but its connections use little: it refuses new topics \
-                        and table rows; give it more memory
-                        """,
-                        metadata: ["used": "\(used)", "limit": "\(limit)"])
-                }
-            }
-            // If the task is cancelled, the sleep ends early and the `while` loop exits.
-            try? await Task.sleep(for: pause)
+        /// - Parameters:
+        ///   - resident: returns the resident memory. It must be fast.
+        ///   - inUse: returns the resident memory without the free memory that the allocator keeps. It may be slow.
+        package init(resident: @escaping @Sendable () -> Int, inUse: @escaping @Sendable () -> Int) {
+            (self.resident, self.inUse) = (resident, inUse)
         }
+
+        /// Measures this process.
+        package static let process = Gauge(
+            resident: { Int(clamping: ProcessUsage.memory) }, inUse: { MemoryGuard.trimHeap() })
+    }
+
+    private let mailbox = DiskMailbox<LoopSurvey.Event>()
+    private let thread: LinkThread
+
+    /// Starts to watch the memory.
+    ///
+    /// - Parameters:
+    ///   - limit: the memory limit of the process in bytes.
+    ///   - setShortOfMemory: makes the node refuse new topics and rows, or accept them again.
+    package init(
+        limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
+        setShortOfMemory: @escaping @Sendable (Bool) -> Void
+    ) {
+        thread = LinkThread(name: "roost-memory") { [mailbox] in
+            var watch = MemoryWatch(
+                limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge, logger: logger,
+                setShortOfMemory: setShortOfMemory)
+            watch.run()
+        }
+    }
+
+    /// Ends the guard's thread. Call it once, before the event loops stop. It does not wait for any event loop.
+    package func stop() {
+        mailbox.put(.stop)
+        thread.join()
     }
 
     /// Returns free heap pages to the operating system.
@@ -72,31 +70,109 @@ struct MemoryGuard: Sendable {
 
     /// The bytes that are allocated on the heap. Measuring them is slow.
     static func heapInUse() -> Int { roost_heap_in_use() }
+}
 
-    /// Closes the connections that use the most memory. Returns false if it has closed none.
-    private func evict(used: Int, isEmergency: Bool) async -> Bool {
-        var memory: [ConnectionMemory] = []
-        var candidates: [(loop: Int, target: EvictionTarget)] = []
-        for (loop, port) in ports.enumerated() {
-            for candidate in await port.evictionCandidates() {
-                memory.append(candidate.memory)
-                candidates.append((loop, candidate.target))
+/// The work and the state of the ``MemoryGuard``'s thread.
+private struct MemoryWatch {
+    /// The fastest expected growth of memory use, in bytes per millisecond (about 2 GB/s). It determines how long the
+    /// guard can safely sleep between measurements.
+    private static let growthRate = 2 << 20
+    /// The shortest and the longest time between two measurements of memory use, in milliseconds.
+    private static let intervals = 50...2_000
+    private static let warningInterval: Duration = .seconds(60)
+
+    private let limit: Int
+    private let gauge: MemoryGuard.Gauge
+    private let logger: Logger
+    private let setShortOfMemory: (Bool) -> Void
+    private var loops: LoopSurvey
+    private var emergency: MemoryEmergency
+    /// The round that still waits for the answer of an event loop.
+    private var openRound: EvictionRound?
+    private var nextWarning = MonotonicTime.zero
+
+    init(
+        limit: Int, loops: LoopSurvey, gauge: MemoryGuard.Gauge, logger: Logger,
+        setShortOfMemory: @escaping (Bool) -> Void
+    ) {
+        self.limit = limit
+        self.loops = loops
+        self.gauge = gauge
+        self.logger = logger
+        self.setShortOfMemory = setShortOfMemory
+        emergency = MemoryEmergency(limit: limit)
+    }
+
+    /// Watches the memory until the guard is stopped.
+    mutating func run() {
+        while !loops.isStopped {
+            let resident = gauge.resident()
+            let interval = (limit - resident) / Self.growthRate
+            var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
+            if resident <= limit {
+                emergency = MemoryEmergency(limit: limit)
+                endShortage()
+            } else {
+                let start = LinkClock.now()
+                // If there is nothing to close, memory use may stay high and this expensive check will keep repeating.
+                // Sleep long enough that the checks take at most a tenth of the time.
+                if !reduceMemory() { pause = max(pause, (LinkClock.now() - start) * 10) }
             }
+            loops.sleep(for: pause)
         }
-        let chosen = EvictionOrder.choose(among: memory, used: used, limit: limit, isEmergency: isEmergency)
-        guard let first = chosen.first.map({ memory[$0] }) else { return false }
-        var metadata: Logger.Metadata = ["connections": "\(chosen.count)", "limit": "\(limit)"]
+    }
+
+    private mutating func endShortage() {
+        openRound = nil
+        loops.discardAnswers()
+        setShortOfMemory(false)
+    }
+
+    /// Closes the connections that use the most memory, if the node is above its limit.
+    ///
+    /// - Returns: true if it has closed connections, or still waits for the answer of an event loop.
+    private mutating func reduceMemory() -> Bool {
+        let used = gauge.inUse()
+        var round =
+            openRound
+            ?? EvictionRound(
+                loopCount: loops.count, limit: limit, used: used, isEmergency: emergency.isReached(at: used))
+        guard used > limit else {
+            endShortage()
+            return false
+        }
+        round.add(loops.estimate())
+        openRound = round.isComplete ? nil : round
+        let chosen = round.choose(used: used)
+        if let first = chosen.first {
+            warnAboutClosing(chosen.count, startingWith: first.candidate.memory)
+            loops.evict(chosen)
+            return true
+        }
+        guard round.isComplete else { return true }
+        setShortOfMemory(true)
+        warnAboutRefusing(used: used)
+        return false
+    }
+
+    private func warnAboutClosing(_ count: Int, startingWith first: ConnectionMemory) {
+        var metadata: Logger.Metadata = ["connections": "\(count)", "limit": "\(limit)"]
         if case .user(let user) = first.owner { metadata["user"] = "\(user)" }
         if let address = first.address { metadata["address"] = "\(address)" }
         logger.warning(
             "the node is above limits.memory-bytes: it closes the connections that use the most memory",
             metadata: metadata)
-        await withDiscardingTaskGroup { group in
-            for (loop, port) in ports.enumerated() {
-                let targets = chosen.filter { candidates[$0].loop == loop }.map { candidates[$0].target }
-                group.addTask { await port.evict(targets) }
-            }
-        }
-        return true
+    }
+
+    private mutating func warnAboutRefusing(used: Int) {
+        let now = LinkClock.now()
+        guard now >= nextWarning else { return }
+        nextWarning = now + Self.warningInterval
+        logger.warning(
+            """
+            the node is above limits.memory-bytes, but its connections use little: it refuses new topics and table \
+            rows; give it more memory
+            """,
+            metadata: ["used": "\(used)", "limit": "\(limit)"])
     }
 }

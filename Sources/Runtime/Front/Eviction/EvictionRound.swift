@@ -1,0 +1,63 @@
+/// Collects the memory estimates of all event loops, and chooses the connections to close. A round begins when the
+/// ``MemoryGuard`` finds the node above its limit. It is complete when every loop has answered.
+///
+/// A blocked loop can keep a round open for seconds. The connections that caused the shortage may be on that loop, so
+/// it would be unfair to close the largest connections of the other loops. But these must not fill the memory in the
+/// meantime either. So an incomplete round judges connections only by how much they have grown during the round.
+struct EvictionRound {
+    /// A candidate and the index of its event loop.
+    typealias Entry = (loop: Int, candidate: EvictionCandidate)
+
+    private let limit: Int
+    private let usedAtStart: Int
+    private let isEmergency: Bool
+    /// The first and the latest answer of each loop; nil until the loop has answered.
+    private var answers: [(first: [EvictionCandidate], latest: [EvictionCandidate])?]
+    /// The loops whose answers were added last. The others may not have closed the connections chosen earlier.
+    private var responsiveLoops: Set<Int> = []
+
+    /// - Parameters:
+    ///   - used: the node's memory use in bytes.
+    ///   - isEmergency: see ``MemoryEmergency``.
+    init(loopCount: Int, limit: Int, used: Int, isEmergency: Bool) {
+        self.limit = limit
+        self.isEmergency = isEmergency
+        usedAtStart = used
+        answers = Array(repeating: nil, count: loopCount)
+    }
+
+    /// Whether every loop has answered.
+    var isComplete: Bool { answers.allSatisfy { $0 != nil } }
+
+    /// Adds new answers, by the index of their loop.
+    mutating func add(_ estimates: [Int: [EvictionCandidate]]) {
+        responsiveLoops = Set(estimates.keys)
+        for (loop, candidates) in estimates { answers[loop] = (answers[loop]?.first ?? candidates, candidates) }
+    }
+
+    /// Returns the connections to close, in order.
+    ///
+    /// - Parameter used: the node's current memory use in bytes.
+    func choose(used: Int) -> [Entry] {
+        let entries: [Entry] = answers.indices.flatMap { loop in (answers[loop]?.latest ?? []).map { (loop, $0) } }
+        guard isComplete else {
+            return chooseByGrowth(among: entries.filter { responsiveLoops.contains($0.loop) }, used: used)
+        }
+        // Some answers may be as old as the round. They cannot explain later growth, so leave that to the next round.
+        let chosen = EvictionOrder.choose(
+            among: entries.map(\.candidate.memory), used: min(used, usedAtStart), limit: limit,
+            isEmergency: isEmergency && used > MemoryEmergency(limit: limit).threshold)
+        return chosen.map { entries[$0] }
+    }
+
+    /// Chooses nothing until both the node and the connections in `entries` have grown by an eighth of the limit.
+    private func chooseByGrowth(among entries: [Entry], used: Int) -> [Entry] {
+        let allowance = limit / 8
+        let excess = used - usedAtStart - allowance
+        guard excess > 0 else { return [] }
+        var firstBytes: [ObjectIdentifier: Int] = [:]
+        for candidate in answers.flatMap({ $0?.first ?? [] }) { firstBytes[candidate.id] = candidate.memory.bytes }
+        let growth = entries.map { $0.candidate.memory.growth(since: firstBytes[$0.candidate.id] ?? 0) }
+        return EvictionOrder.choose(among: growth, freeing: excess, reserve: allowance).map { entries[$0] }
+    }
+}

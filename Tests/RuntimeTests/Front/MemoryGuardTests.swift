@@ -1,0 +1,134 @@
+import Dispatch
+import Logging
+import Model
+import NIOCore
+import Runtime
+import Synchronization
+import Testing
+import WebSocket
+
+@Suite("The memory guard")
+struct MemoryGuardTests {
+    private static let limit = 2 << 20
+
+    @Test("closes only growing connections while a loop is blocked, and judges that loop when it runs again")
+    func blockedLoop() async throws {
+        try await FrontFixture.run(loops: 2) { fixture in
+            // The loops take turns in accepting connections.
+            let honest = try await connect(to: fixture, holding: 600_000)
+            let ports = fixture.front.ports
+            let isOnFirstLoop = await ports[0].figures().connections == 1
+            let (free, blocked) = isOnFirstLoop ? (ports[0], ports[1]) : (ports[1], ports[0])
+            let culprit = try await connect(to: fixture, holding: 900_000)
+            let flooder = try await connect(to: fixture, holding: 0)
+            try #require(await free.figures().connections == 2)
+
+            let blockade = await block(blocked)
+            defer { blockade.signal() }
+            let memory = FakeMemory(used: Self.limit + 1)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            try await memory.waitForCheck()
+            #expect(await free.figures().connections == 2)
+
+            // The node grows, but the connections of the free loop do not.
+            memory.set(used: 2 * Self.limit)
+            try await memory.waitForCheck()
+            #expect(await free.figures().connections == 2)
+
+            // The flooder stays smaller than the honest client. The node may close it before it has sent everything.
+            _ = try? await onThread { try flooder.send(Self.unfinishedMessage(of: 300_000)) }
+            try await waitUntil { await free.figures().connections < 2 }
+            try await memory.waitForCheck()
+            try await onThread { try Self.ping(honest) }
+
+            blockade.signal()
+            try await waitUntil { await blocked.figures().connections == 0 }
+            withExtendedLifetime((culprit, flooder)) {}
+        }
+    }
+
+    @Test("does not run on the cooperative thread pool, and stops without waiting for a blocked loop")
+    func ownThread() async throws {
+        try await FrontFixture.run { fixture in
+            let blockade = await block(fixture.front.ports[0])
+            defer { blockade.signal() }
+            let memory = FakeMemory(used: 2 * Self.limit)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            try await memory.waitForCheck()
+            #expect(!memory.wasMeasuredInTask)
+        }
+    }
+
+    private func startGuard(of fixture: FrontFixture, measuring memory: FakeMemory) -> MemoryGuard {
+        MemoryGuard(
+            limit: Self.limit, ports: fixture.front.ports,
+            gauge: MemoryGuard.Gauge(resident: { 2 * Self.limit }, inUse: { memory.measure() }),
+            logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }, setShortOfMemory: { _ in })
+    }
+
+    /// Blocks an event loop until the returned semaphore is signalled.
+    private func block(_ port: FrontPort) async -> DispatchSemaphore {
+        let semaphore = DispatchSemaphore(value: 0)
+        await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in
+            port.eventLoop.execute {
+                continuation.resume()
+                semaphore.wait()
+            }
+        }
+        return semaphore
+    }
+
+    /// Connects a client, and makes the node hold an unfinished message of `byteCount` bytes for it.
+    private func connect(to fixture: FrontFixture, holding byteCount: Int) async throws -> BlockingSocket {
+        try await onThread { [port = fixture.listener.hostPort.port] in
+            let socket = try BlockingSocket(port: port)
+            _ = try socket.text()
+            if byteCount > 0 { try socket.send(Self.unfinishedMessage(of: byteCount)) }
+            try Self.ping(socket)
+            return socket
+        }
+    }
+
+    /// A text frame without the FIN bit.
+    private static func unfinishedMessage(of byteCount: Int) -> [UInt8] {
+        var frame = masked(.text, [UInt8](repeating: UInt8(ascii: " "), count: byteCount))
+        frame[0] &= 0x7F
+        return frame
+    }
+
+    /// Returns when the node has read all that the client has sent. Throws if the node has closed the connection.
+    private static func ping(_ socket: BlockingSocket) throws {
+        try socket.sendFrame(.ping, "")
+        guard try socket.frame().opcode == Opcode.pong.rawValue else {
+            throw BlockingSocket.Failure(description: "the node did not answer the ping")
+        }
+    }
+}
+
+/// A memory use that the test sets.
+private final class FakeMemory: Sendable {
+    private let state: Mutex<(used: Int, measurements: Int, wasInTask: Bool)>
+
+    init(used: Int) { state = Mutex((used, 0, false)) }
+
+    var wasMeasuredInTask: Bool { state.withLock { $0.wasInTask } }
+
+    func set(used: Int) { state.withLock { $0.used = used } }
+
+    func measure() -> Int {
+        let isInTask = withUnsafeCurrentTask { $0 != nil }
+        return state.withLock { state in
+            state.measurements += 1
+            if isInTask { state.wasInTask = true }
+            return state.used
+        }
+    }
+
+    /// Waits until the guard has measured the memory again and has acted on the result.
+    func waitForCheck() async throws {
+        let earlier = state.withLock { $0.measurements }
+        try await waitUntil { state.withLock { $0.measurements } >= earlier + 2 }
+    }
+}
