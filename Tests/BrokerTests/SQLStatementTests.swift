@@ -57,6 +57,31 @@ struct SQLStatementTests {
         #expect(try SQLStatement(sql).text() == expected)
     }
 
+    @Test(
+        "takes the longest table name from the start of a dotted name, and ignores case only from A to Z",
+        arguments: [
+            ("SELECT a.b.c, a.c, a.b FROM a, a.b", ["c@1", "c@0", "b@0"]),
+            ("SELECT A.B.c, \"a.b\".d, a.\"b.e\" FROM t, \"a.b\"", ["c@1", "d@1", "a.b.e@0,1"]),
+            ("SELECT a.b.x FROM a, a.b.c", ["b.x@0"]),
+            ("SELECT éA.x, Éa.y FROM t, u éa", ["x@1", "Éa.y@0,1"]),
+        ])
+    func qualifiers(sql: String, references: [String]) throws {
+        #expect(try names(sql).references == references)
+    }
+
+    @Test("keeps two fields apart if their names are equal only after Unicode normalization")
+    func unnormalizedFields() throws {
+        #expect(try SQLStatement("SELECT \u{e9}, e\u{301}, \u{e9} FROM t").references.count == 2)
+    }
+
+    @Test("tells a SELECT from a question")
+    func questions() {
+        #expect(SQLStatement.isSelect("select a.b from t;"))
+        for text in ["How many orders?", "Select the customer's name", "Select sales from orders (last month)"] {
+            #expect(!SQLStatement.isSelect(text), "\(text)")
+        }
+    }
+
     @Test("expands _meta.* before the text that follows it without a space")
     func metadataWithoutSpace() throws {
         let fields = #""_meta.offset", "_meta.partition", "_meta.timestamp", "_meta.__keysize", "_meta.__valuesize""#
@@ -206,6 +231,19 @@ struct SQLStatementTests {
         expectNoQuadraticWork {
             for _ in 0..<3 { _ = try? SQLStatement(text) }
         }
+    }
+
+    @Test("does not read the words after a table again for each later alias")
+    func manyAliases() throws {
+        func cost(table: String) throws -> Duration {
+            let rest = String(repeating: "AS ", count: 10_000) + String(repeating: ")a", count: 15_000)
+            let text = "SELECT 1 FROM \(table) \(rest)"
+            #expect(try SQLStatement(text).tables.count == 1)
+            return try #require((0..<3).map { _ in cpuTime { _ = try? SQLStatement(text) } }.min())
+        }
+        // The parser looks for a table's alias only while the table has none.
+        let (withoutAlias, withAlias) = (try cost(table: "t"), try cost(table: "t u"))
+        #expect(withoutAlias < withAlias * 4)
     }
 
     @Test("survives any text")

@@ -118,6 +118,21 @@ def test_a_statement_with_many_tables_costs_as_much_as_one_with_a_single_table(g
     assert many < 8 * max(single, 0.05)
 
 
+def test_a_long_name_with_many_levels_costs_as_much_as_separate_names(guarded):
+    name = "\u0390" * 15_000
+
+    def cost(separator):
+        columns = separator.join([name, *"a" * 97, "_meta.*"])
+
+        def send():
+            assert ask(guarded, f"SELECT {columns} FROM nowhere {name}{'a' * 300}")[1] == "TABLE_NOT_FOUND"
+
+        # The node's background work can only add to a measurement, so take the smallest.
+        return min(cpu_seconds(guarded, send) for _ in range(3))
+
+    assert cost(".") < 8 * max(cost(","), 0.05)
+
+
 @pytest.mark.parametrize(
     "sql, words",
     [

@@ -4,13 +4,13 @@
 /// length limit does not stop it. So `%c` with a precision is refused. A format that is not a string literal is refused
 /// too, because it cannot be checked.
 enum SQLFormats {
-    private static let functions: Set<String> = ["PRINTF", "FORMAT"]
+    private static let functions = ["printf", "format"]
     /// The characters that can appear between `%` and the conversion letter.
     private static let modifiers = Set("-+ #!,0123456789*.l".utf8)
 
     /// - Throws: an error that explains why a format is not allowed.
     static func check(_ tokens: [SQLToken], of sql: [UInt8]) throws(SQLError) {
-        for (index, token) in tokens.enumerated() where functions.contains(token.name.uppercased()) {
+        for (index, token) in tokens.enumerated() where functions.contains(where: token.name.isSameSQLName) {
             let call = tokens[index...].prefix(4).dropFirst()
             guard call.count == 3, call[index + 1].isSign("("), !call[index + 2].isSign(")") else { continue }
             let (format, next) = (call[index + 2], call[index + 3])

@@ -1,8 +1,21 @@
 extension SQLParser {
-    /// An upper-case name, together with the index of the `SELECT` in which it appears.
+    /// A name, together with the index of the `SELECT` in which it appears.
     private struct ScopedName: Hashable {
         let scope: Int
-        let name: String
+        let name: SQLName
+    }
+
+    /// A reference with its path as bytes, which are much faster to hash than a `String`.
+    private struct ReferenceKey: Hashable {
+        let tables: [Int]
+        let path: [UInt8]
+        let isShared: Bool
+        let mayBeOther: Bool
+
+        init(_ reference: SQLStatement.Reference) {
+            (tables, path) = (reference.tables, Array(reference.path.utf8))
+            (isShared, mayBeOther) = (reference.isShared, reference.mayBeOther)
+        }
     }
 
     /// Resolves all names. It must run after parsing, when all aliases are known.
@@ -11,27 +24,31 @@ extension SQLParser {
     func resolveNames() -> (
         tables: [SQLStatement.Table], references: [SQLStatement.Reference], edits: [(range: Range<Int>, text: String)]
     ) {
-        let topics = tables.filter { !commonNames.contains($0.table.name.uppercased()) }
+        let topics = tables.filter { !commonNames.contains(SQLName($0.table.name)) }
         var edits: [(range: Range<Int>, text: String)] = []
         for topic in topics where topic.isQuotedName {
             edits.append((topic.range, SQLStatement.quote(topic.table.name)))
         }
         let found = topics.map(\.table)
-        let qualifiers = found.map { ($0.alias ?? $0.name).uppercased() }
-        let known = commonNames.union(functionTables).union(otherAliases)
-            .union(tables.map { ($0.table.alias ?? $0.table.name).uppercased() })
-        let longest = known.reduce(0) { max($0, $1.utf8.count) }
+        var known = SQLQualifiers()
+        for name in commonNames.union(functionTables).union(otherAliases) { known.insert(name) }
+        for mention in tables { known.insert(SQLName(mention.table.alias ?? mention.table.name)) }
+        let qualifierNumbers = found.map { known.insert(SQLName($0.alias ?? $0.name)) }
         let visible = visibleTables(found)
         let fields = namesOfFields()
         let hasOthers = scopesWithOthers()
         var references: [SQLStatement.Reference] = []
-        var seen: Set<SQLStatement.Reference> = []
+        var seen: Set<ReferenceKey> = []
         for mention in mentions {
-            let (qualifier, path) = split(mention.parts, known, longest)
+            // Split the dotted name into a table name and a field path. The last part always belongs to the path.
+            let match = known.longestPrefix(of: mention.parts.dropLast())
+            let qualifier = match.map { mention.parts.prefix($0.partCount).joined(separator: ".") }
+            let path = mention.parts.dropFirst(match?.partCount ?? 0).joined(separator: ".")
             var owners = visible[mention.scope]
-            if let found = qualifier?.uppercased() { owners = owners.filter { qualifiers[$0] == found } }
+            if let match { owners = owners.filter { qualifierNumbers[$0] == match.number } }
             let isNamedFacet =
-                hasStar && mention.isColumn && !owners.isEmpty && SQLStatement.facets.contains(path.foldedSQLName)
+                hasStar && mention.isColumn && !owners.isEmpty
+                && SQLStatement.facets.contains { $0.isSameSQLName(as: path) }
             if mention.needsQuotes || isNamedFacet {
                 let prefix = (mention.followsOther ? ", " : "") + (qualifier.map { SQLStatement.quote($0) + "." } ?? "")
                 let name = isNamedFacet ? SQLStatement.named(path.foldedSQLName) : path
@@ -41,27 +58,12 @@ extension SQLParser {
             let reference = SQLStatement.Reference(
                 tables: owners, path: path, isShared: mention.isShared,
                 mayBeOther: qualifier == nil && (hasOthers[mention.scope] || isAlias(path, from: mention.scope)))
-            if !owners.isEmpty, seen.insert(reference).inserted { references.append(reference) }
+            if !owners.isEmpty, seen.insert(ReferenceKey(reference)).inserted { references.append(reference) }
         }
         // Several edits can start at the same byte. Among those, pure insertions (empty ranges) must come first, so use
         // the end of the range to break ties. The insertions come from expanding `_meta.*`.
         edits.sort { ($0.range.lowerBound, $0.range.upperBound) < ($1.range.lowerBound, $1.range.upperBound) }
         return (found, references, edits)
-    }
-
-    /// Splits a dotted name into a table name and a field path. If several table names match, the longest is used.
-    private func split(
-        _ parts: [String], _ known: Set<String>, _ longest: Int
-    ) -> (qualifier: String?, path: String) {
-        var count = 0
-        var prefix = ""
-        for index in parts.indices.dropLast() {
-            prefix += (index == 0 ? "" : ".") + parts[index].uppercased()
-            guard prefix.utf8.count <= longest else { break }
-            if known.contains(prefix) { count = index + 1 }
-        }
-        guard count > 0 else { return (nil, parts.joined(separator: ".")) }
-        return (parts[..<count].joined(separator: "."), parts[count...].joined(separator: "."))
     }
 
     /// For each `SELECT`, returns the tables that it can use, as indexes into `found`. A `SELECT` can use its own
@@ -83,7 +85,7 @@ extension SQLParser {
     /// true for a `SELECT` if it is true for its `parent` scope.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
-        for table in tables where commonNames.contains(table.table.name.uppercased()) {
+        for table in tables where commonNames.contains(SQLName(table.table.name)) {
             found[table.table.scope] = true
         }
         for (number, scope) in scopes.enumerated() where scope.parent.map({ found[$0] }) ?? false {
@@ -95,7 +97,7 @@ extension SQLParser {
     /// Whether a `SELECT` defines this name as an alias of a result column. SQLite accepts such an alias everywhere in
     /// the `SELECT`.
     private func isAlias(_ name: String, from scope: Int) -> Bool {
-        scopes[scope].aliases.contains(name.uppercased())
+        scopes[scope].aliases.contains(SQLName(name))
     }
 
     /// The names that each `SELECT` uses outside `GROUP BY`, `HAVING` and `ORDER BY`.
@@ -105,7 +107,7 @@ extension SQLParser {
         where mention.parts.count == 1 && mention.clause != .group && mention.clause != .order
             && !scopes[mention.scope].aliases.isEmpty
         {
-            names.insert(ScopedName(scope: mention.scope, name: mention.parts[0].uppercased()))
+            names.insert(ScopedName(scope: mention.scope, name: SQLName(mention.parts[0])))
         }
         return names
     }
@@ -114,7 +116,7 @@ extension SQLParser {
     /// `SELECT` also uses the name as a field, as with `a` in `SELECT abs(a) AS a … ORDER BY a`.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
-        let name = mention.parts[0].uppercased()
+        let name = SQLName(mention.parts[0])
         return scopes[mention.scope].aliases.contains(name)
             && !fields.contains(ScopedName(scope: mention.scope, name: name))
     }

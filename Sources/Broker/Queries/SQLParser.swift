@@ -11,7 +11,7 @@ struct SQLParser {
     /// nearest outer `SELECT` whose columns the subquery can use, if there is one.
     struct Scope {
         let parent: Int?
-        var aliases: Set<String> = []
+        var aliases: Set<SQLName> = []
         var isGrouped = false
         /// Whether the `FROM` clause contains a subquery or a function.
         var hasOtherSources = false
@@ -61,8 +61,8 @@ struct SQLParser {
     private var endsOperand = false
     var tables: [TableMention] = []
     var mentions: [Mention] = []
-    /// The names that `WITH` defines, in upper case.
-    var commonNames: Set<String> = []
+    /// The names that `WITH` defines.
+    var commonNames: Set<SQLName> = []
     private(set) var hasStar = false
     /// Whether a `NATURAL` join is used.
     private(set) var isNatural = false
@@ -181,7 +181,7 @@ struct SQLParser {
             if next.isSign("*") {
                 index += 2
                 endsOperand = true
-                if parts.last?.foldedSQLName == "_meta" {
+                if parts.last?.isSameSQLName(as: "_meta") == true {
                     mentionMetadata(parts, range.lowerBound..<next.range.upperBound)
                 } else {
                     hasStar = true
@@ -240,14 +240,14 @@ struct SQLParser {
         let followsOperand = endsOperand
         endsOperand = true
         switch frame.clause {
-        case .with: if !frame.isInner { commonNames.insert(parts[0].uppercased()) }
+        case .with: if !frame.isInner { commonNames.insert(SQLName(parts[0])) }
         case .from where frame.expectsTable:
             frame.expectsTable = false
             frame.mayHaveAlias = true
             let table = SQLStatement.Table(name: parts.joined(separator: "."), alias: nil, scope: frame.scope)
             if isCall {
                 frame.mayHaveAlias = false
-                functionTables.insert(parts[0].uppercased())
+                functionTables.insert(SQLName(parts[0]))
                 scopes[frame.scope].hasOtherSources = true
             } else {
                 tables.append(
@@ -257,7 +257,7 @@ struct SQLParser {
             frame.mayHaveAlias = false
             nameLast(parts[0], at: start)
         case .select where followsOperand && !frame.isInner && !isCall && parts.count == 1:
-            scopes[frame.scope].aliases.insert(parts[0].uppercased())
+            scopes[frame.scope].aliases.insert(SQLName(parts[0]))
         case .start, .limit: break
         default:
             guard !isCall else { return }
@@ -277,20 +277,21 @@ struct SQLParser {
         return next.isSign(",") || ["FROM", "AS"].contains(next.keyword) || (next.keyword.isEmpty && next.kind == .word)
     }
 
-    /// The upper-case names of the table-valued functions that the statement uses.
-    private(set) var functionTables: Set<String> = []
-    /// The aliases of sources that are not topics (subqueries and functions), in upper case.
-    private(set) var otherAliases: Set<String> = []
+    /// The names of the table-valued functions that the statement uses.
+    private(set) var functionTables: Set<SQLName> = []
+    /// The aliases of sources that are not topics (subqueries and functions).
+    private(set) var otherAliases: Set<SQLName> = []
 
     private mutating func nameLast(_ alias: String, at index: Int) {
-        // Only `AS` can appear between a table and its alias.
+        // Only `AS` can appear between a table and its alias. Search backward from the alias. A forward search would
+        // read the same tokens again for each later alias.
         if let last = tables.last, last.table.alias == nil, last.table.scope == frame.scope,
-            tokens[last.end..<index].allSatisfy({ $0.keyword == "AS" })
+            tokens[last.end..<index].reversed().allSatisfy({ $0.keyword == "AS" })
         {
             tables[tables.count - 1].table = SQLStatement.Table(
                 name: last.table.name, alias: alias, scope: last.table.scope)
         } else {
-            otherAliases.insert(alias.uppercased())
+            otherAliases.insert(SQLName(alias))
         }
     }
 
@@ -383,7 +384,7 @@ struct SQLParser {
         case .with: endsOperand = false
         case .select where !frame.isInner:
             if let alias = token(), alias.kind == .word || alias.kind == .quoted {
-                scopes[frame.scope].aliases.insert(alias.name.uppercased())
+                scopes[frame.scope].aliases.insert(SQLName(alias.name))
                 index += 1
                 endsOperand = true
             }

@@ -62,32 +62,14 @@ package struct SQLStatement: Sendable {
     package static let limit = 65_536
     /// The maximum number of tables in a statement, including repetitions. SQLite cannot join more than 64.
     package static let tableLimit = 64
-    /// The functions that can be used as tables, in upper case.
-    private static let tableFunctions: Set<String> = ["JSON_EACH", "JSON_TREE"]
+    /// The functions that can be used as tables.
+    private static let tableFunctions: Set<SQLName> = [SQLName("json_each"), SQLName("json_tree")]
     /// The maximum depth of parentheses, and the maximum number of levels in a name.
     static let depthLimit = 100
 
     /// - Throws: ``Refusal/queryWrong(_:)`` if the text is not exactly one `SELECT`.
     package init(_ text: String) throws(Refusal) {
-        // Check the length before doing any work with the text.
-        guard text.utf8.count <= Self.limit else {
-            throw .queryWrong("the query has \(text.utf8.count) bytes; it may have at most \(Self.limit)")
-        }
-        let sql = Array(text.utf8)
-        var parser: SQLParser
-        var tokens: [SQLToken]
-        do throws(SQLError) {
-            tokens = try SQLScanner.tokens(of: sql)
-            try SQLFormats.check(tokens, of: sql)
-            parser = SQLParser(tokens, length: sql.count)
-            try parser.parse()
-        } catch {
-            throw .queryWrong(error.sentence)
-        }
-        if let other = parser.functionTables.subtracting(Self.tableFunctions).min() {
-            throw .queryWrong(
-                "\(other.lowercased())() cannot be used as a table; only json_each() and json_tree() can")
-        }
+        let (sql, originalTokens, parser) = try Self.parse(text)
         self.sql = Array(sql[..<parser.end])
         let found = parser.resolveNames()
         tables = found.tables
@@ -101,11 +83,39 @@ package struct SQLStatement: Sendable {
         do throws(SQLError) {
             // Check the rewritten SQL, because that is what SQLite runs. It can differ from the original: rewriting may
             // add terms or quote keywords.
-            if !found.edits.isEmpty { tokens = try SQLScanner.tokens(of: Array(self.text().utf8)) }
+            let tokens = found.edits.isEmpty ? originalTokens : try SQLScanner.tokens(of: Array(self.text().utf8))
             try SQLTerms.check(tokens)
         } catch {
             throw .queryWrong(error.sentence)
         }
+    }
+
+    /// Whether the text looks like one `SELECT`. This is cheaper than creating a statement, because it neither resolves
+    /// names nor rewrites the text.
+    package static func isSelect(_ text: String) -> Bool { (try? parse(text)) != nil }
+
+    private static func parse(_ text: String) throws(Refusal) -> (sql: [UInt8], tokens: [SQLToken], parser: SQLParser) {
+        // Check the length before doing any work with the text.
+        guard text.utf8.count <= limit else {
+            throw .queryWrong("the query has \(text.utf8.count) bytes; it may have at most \(limit)")
+        }
+        let sql = Array(text.utf8)
+        var parser: SQLParser
+        let tokens: [SQLToken]
+        do throws(SQLError) {
+            tokens = try SQLScanner.tokens(of: sql)
+            try SQLFormats.check(tokens, of: sql)
+            parser = SQLParser(tokens, length: sql.count)
+            try parser.parse()
+        } catch {
+            throw .queryWrong(error.sentence)
+        }
+        let others = parser.functionTables.subtracting(tableFunctions).map(\.bytes)
+        if let other = others.min(by: { $0.lexicographicallyPrecedes($1) }) {
+            let name = String(decoding: other, as: UTF8.self)
+            throw .queryWrong("\(name)() cannot be used as a table; only json_each() and json_tree() can")
+        }
+        return (sql, tokens, parser)
     }
 
     /// Returns the statement as SQLite needs it. Field paths such as `Position.Latitude` are put in quotes, and the

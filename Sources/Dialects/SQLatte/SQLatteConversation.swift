@@ -100,7 +100,7 @@ package final class SQLatteConversation: Dialect {
         let number = try queries.register(text, parameters, at: clock())
         let start = DialectStep.send(SQLatteQueries.start(number))
         // A natural-language question needs no translation if its text is already valid SQL.
-        if isSQL || (try? SQLStatement(text)) != nil { return [start, Self.ask(text, parameters, number)] }
+        if isSQL || SQLStatement.isSelect(text) { return [start, Self.ask(text, parameters, number)] }
         let reference = RequestReference(id: nil, method: Self.translation, batch: number)
         return [
             start, .request(Request(reference: reference, command: SQLatteTranslation.command(text, schema: schema))),
