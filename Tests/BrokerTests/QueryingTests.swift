@@ -269,4 +269,30 @@ struct QueryingTests {
             #expect(bench.lines(client).count == 1)
         }
     }
+
+    @Test("pauses a connection after many short statements as after a long one")
+    func manyShortStatements() {
+        let client = bench.open(0)
+        _ = bench.lines(client)
+        // Three of these statements exceed 2 KiB, and are charged 5.5 ms.
+        let short = query("SELECT \(String(repeating: "a, ", count: 300)) a FROM nowhere")
+        for _ in 0..<9 { bench.send(short, from: client) }
+        #expect(bench.lines(client).count == 3)
+        for _ in 0..<2 {
+            bench.wait(.milliseconds(6))
+            #expect(bench.lines(client).count == 3)
+        }
+    }
+
+    @Test("does not pause a connection that sends short statements at a moderate rate")
+    func spacedShortStatements() {
+        let client = bench.open(0)
+        _ = bench.lines(client)
+        let short = query("SELECT \(String(repeating: "a, ", count: 300)) a FROM nowhere")
+        for _ in 0..<5 {
+            for _ in 0..<2 { bench.send(short, from: client) }
+            #expect(bench.lines(client).count == 2)
+            bench.wait(.milliseconds(4))
+        }
+    }
 }

@@ -31,7 +31,7 @@ final class QueryHandler {
     }
 
     /// Starts a connection's queued queries. A timer calls this method in two cases:
-    /// - The connection had to pause after a long SQL statement, and the pause is over.
+    /// - The connection had to pause after sending a lot of SQL, and the pause is over.
     /// - ``checkQueries(_:_:)`` has ended a running query.
     func queuedQueriesAreDue(_ connection: ConnectionID, _ turn: inout Turn) {
         queries.endPause(of: connection)
@@ -69,11 +69,12 @@ final class QueryHandler {
     {
         var tables: [TopicDefinition] = []
         var names: Set<String> = []
-        for table in statement.tables where names.insert(table.name).inserted {
+        for table in statement.tables {
+            // Validate the name first, because a very long name is slow to hash.
+            guard let name = try? TopicName(table.name) else { throw .tableUnknown(table.name) }
+            guard names.insert(table.name).inserted else { continue }
             var found: TopicDefinition?
-            if let name = try? TopicName(table.name), let topic = context.find(name, &turn),
-                authorizer.readRefusal(sessionIndex, topic) == nil
-            {
+            if let topic = context.find(name, &turn), authorizer.readRefusal(sessionIndex, topic) == nil {
                 found = context.topics[ifKnown: topic]?.definition
             }
             guard let found else { throw .tableUnknown(table.name) }

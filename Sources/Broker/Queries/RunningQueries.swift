@@ -11,13 +11,13 @@ package struct RunningQueries {
 
     /// The connections that may not start a query yet. See ``pause(_:afterParsing:_:)``.
     private var pausedConnections: Set<ConnectionID> = []
+    /// For each connection that has sent a query, the moment when the time charged for its statements is over.
+    private var parsingEnds: [ConnectionID: MonotonicTime] = [:]
 
-    /// The maximum size of a short statement, in bytes. After the node has parsed a longer statement, it delays the
-    /// connection's next query.
-    private static let shortStatementBytes = 2_048
-    /// How long a connection's next query must wait after the node has parsed a long statement, per byte of that
-    /// statement. The wait is about four times the worst-case parsing time.
-    private static let pausePerByte: Duration = .microseconds(2)
+    /// How many bytes of SQL a connection can have parsed at once without a pause.
+    private static let burstBytes = 2_048
+    /// The time that a connection is charged for each byte of SQL. It is several times what parsing usually takes.
+    private static let parsingTimePerByte: Duration = .microseconds(2)
 
     /// A waiting query.
     package typealias Waiting = (reference: RequestReference, query: Query)
@@ -64,15 +64,18 @@ package struct RunningQueries {
         return clients[existing: connection].waiting.removeFirst()
     }
 
-    /// Delays the connection's next query if `sql` is long, so that the event loop can serve other clients. Parsing a
-    /// long statement takes tens of milliseconds, and a connection can have many of them waiting.
+    /// Charges a connection for parsing `sql`. If it has sent a lot of SQL in a short time, delays its next query, so
+    /// that the event loop can serve other clients. Many short statements count as much as one long statement.
     mutating func pause(_ connection: ConnectionID, afterParsing sql: String, _ turn: inout Turn) {
-        // Only long statements delay the next query. Statements over the size limit do not, because the node refuses
-        // them without parsing them.
+        // A statement over the size limit is free, because the node refuses it without parsing it.
         let size = sql.utf8.count
-        guard size > Self.shortStatementBytes, size <= SQLStatement.limit else { return }
+        guard size <= SQLStatement.limit else { return }
+        let now = turn.now.monotonic
+        let end = max(parsingEnds[connection] ?? now, now) + Self.parsingTimePerByte * size
+        parsingEnds[connection] = end
+        guard end > now + Self.parsingTimePerByte * Self.burstBytes else { return }
         pausedConnections.insert(connection)
-        turn.schedule(.queuedQueries(connection), at: turn.now.monotonic + Self.pausePerByte * size)
+        turn.schedule(.queuedQueries(connection), at: end)
     }
 
     mutating func endPause(of connection: ConnectionID) { pausedConnections.remove(connection) }
@@ -135,6 +138,7 @@ package struct RunningQueries {
     /// Cancels the queries of a closed connection.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         endPause(of: connection)
+        parsingEnds[connection] = nil
         guard !clients.isEmpty, let client = clients.removeValue(forKey: connection) else { return }
         for id in client.running {
             _ = remove(id)
