@@ -133,6 +133,17 @@ def test_a_long_name_with_many_levels_costs_as_much_as_separate_names(guarded):
     assert cost(".") < 8 * max(cost(","), 0.05)
 
 
+def test_the_size_of_a_schedule_is_checked_before_its_sql_is_parsed(guarded):
+    def refusal(sql):
+        schedule = {"name": "a", "interval": 60_000, "query": {"sql": sql}}
+        status, answer = guarded.call("POST", "/api/v1/schedules", schedule)
+        assert status == 400, answer
+        return answer["error"]["message"]
+
+    assert "is never closed" in refusal("SELECT 'a")
+    assert "the limit is 16384 bytes" in refusal("SELECT '" + "a" * 20_000)
+
+
 @pytest.mark.parametrize(
     "sql, words",
     [

@@ -19,6 +19,8 @@ enum ScheduleReading {
                 "the schedule has \(schedule.encodedSize) bytes with its creator's groups, roles and topics; the limit "
                     + "is \(Schedule.bytes) bytes")
         }
+        // Parse the SQL last, so that the size limit of a schedule also limits this work.
+        if case .query(let sql, _) = schedule.action { _ = try SQLStatement(sql) }
         return schedule
     }
 
@@ -48,7 +50,6 @@ enum ScheduleReading {
             guard let sql = try RequestReading.string(view, "sql") else {
                 throw .invalidMessage("\"sql\" is missing in \"query\"; it must be one SELECT")
             }
-            _ = try SQLStatement(sql)
             let parameters = view["params"]
             if let parameters { _ = try QueryParameters(parameters) }
             return .query(sql: sql, parameters: parameters.map { Array($0.bytes) } ?? [])
