@@ -122,8 +122,9 @@ struct ColumnFinder {
         }
         // One scan can look for several fields, so include the other missing names. Skip names that might not be fields
         // at all, but aliases or columns of a subquery.
-        let names = missing.filter { $0 == wanted || !$0.mayBeOther }
-        missing.removeAll { names.contains($0) }
+        let isSought: (SQLStatement.Reference) -> Bool = { $0 == wanted || !$0.mayBeOther }
+        let names = missing.filter(isSought)
+        missing.removeAll(where: isSought)
         for owner in Set(names.flatMap { owners(of: $0) }).sorted() {
             let paths = names.filter { owners(of: $0).contains(owner) }.map(\.path)
             try tables[owner].searchAllMessages(for: paths)
