@@ -29,6 +29,15 @@ struct EvictionRound {
     /// Whether every loop has answered.
     var isComplete: Bool { answers.allSatisfy { $0 != nil } }
 
+    /// The loops that have not answered yet.
+    var missingLoops: [Int] { answers.indices.filter { answers[$0] == nil } }
+
+    /// How many bytes the node and its connections may grow by before an incomplete round closes connections.
+    private var allowance: Int { limit / 8 }
+
+    /// Whether the node has grown by more than the allowance during the round.
+    func hasGrown(to used: Int) -> Bool { used - usedAtStart > allowance }
+
     /// Adds new answers, by the index of their loop.
     mutating func add(_ estimates: [Int: [EvictionCandidate]]) {
         responsiveLoops = Set(estimates.keys)
@@ -52,9 +61,8 @@ struct EvictionRound {
 
     /// Chooses nothing until both the node and the connections in `entries` have grown by an eighth of the limit.
     private func chooseByGrowth(among entries: [Entry], used: Int) -> [Entry] {
-        let allowance = limit / 8
+        guard hasGrown(to: used) else { return [] }
         let excess = used - usedAtStart - allowance
-        guard excess > 0 else { return [] }
         var firstBytes: [ObjectIdentifier: Int] = [:]
         for candidate in answers.flatMap({ $0?.first ?? [] }) { firstBytes[candidate.id] = candidate.memory.bytes }
         let growth = entries.map { $0.candidate.memory.growth(since: firstBytes[$0.candidate.id] ?? 0) }

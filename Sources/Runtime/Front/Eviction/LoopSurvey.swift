@@ -11,7 +11,7 @@ struct LoopSurvey {
     }
 
     /// The longest wait for the loops. A later answer is not lost: the next call of ``estimate()`` returns it.
-    private static let patience: Duration = .milliseconds(250)
+    private static let timeout: Duration = .milliseconds(250)
     /// The time that closed connections get to release their memory before the guard measures again.
     private static let releaseTime: Duration = .milliseconds(50)
 
@@ -32,11 +32,14 @@ struct LoopSurvey {
     /// The number of event loops.
     var count: Int { ports.count }
 
+    /// Whether a loop has answered all requests.
+    func isIdle(_ loop: Int) -> Bool { unanswered[loop] == 0 }
+
     /// Asks the loops how much memory their connections use. Returns the answers that have arrived, by loop.
     ///
     /// A loop that has not answered an earlier request is skipped, so that requests do not pile up on a blocked loop.
     mutating func estimate() -> [Int: [EvictionCandidate]] {
-        let idle = ports.indices.filter { unanswered[$0] == 0 }
+        let idle = ports.indices.filter(isIdle)
         for loop in idle {
             unanswered[loop] += 1
             ports[loop].run { [mailbox] in mailbox.put(.estimated(loop: loop, $0.evictionCandidates())) }
@@ -67,7 +70,7 @@ struct LoopSurvey {
     }
 
     private mutating func wait(for loops: [Int]) {
-        let end = LinkClock.now() + Self.patience
+        let end = LinkClock.now() + Self.timeout
         while !isStopped, loops.contains(where: { unanswered[$0] > 0 }), LinkClock.now() < end { receive(until: end) }
     }
 

@@ -141,6 +141,12 @@ private struct MemoryWatch {
             endShortage()
             return false
         }
+        if openRound == nil {
+            loops.discardAnswers()
+        } else if !round.hasGrown(to: used), !round.missingLoops.contains(where: loops.isIdle) {
+            // New estimates would change nothing, and they take time from the loops that still work.
+            return true
+        }
         round.add(loops.estimate())
         openRound = round.isComplete ? nil : round
         let chosen = round.choose(used: used)
