@@ -224,7 +224,7 @@ package final class CatchUp {
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
             let recent = state.recent.after(reading.after)
         else { return 0 }
-        return recent.reduce(0) { $0 + 1 + ($1.record.message?.payload.count ?? 0) / DeliveryBacklog.bytesPerReceiver }
+        return recent.reduce(0) { $0 + ($1.record.message.map(DeliveryBacklog.cost(of:)) ?? 1) }
     }
 
     private func update(_ topics: ArraySlice<TopicIndex>, of sessionIndex: SessionIndex, _ turn: inout Turn) {

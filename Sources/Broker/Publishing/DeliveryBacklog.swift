@@ -13,7 +13,12 @@ import Model
 struct DeliveryBacklog {
     /// Large messages take more work to deliver, so their receivers count more towards `receiversPerStep`. Each
     /// receiver counts as one, plus one for every 4 KiB of the message.
-    static let bytesPerReceiver = 4_096
+    private static let bytesPerReceiver = 4_096
+
+    /// Returns how much one receiver of a message counts towards `receiversPerStep`.
+    static func cost(of message: Message) -> Int {
+        1 + (message.payload.count + (message.metadata?.headerMemorySize ?? 0)) / bytesPerReceiver
+    }
 
     /// How many receivers one delivery step serves. A step never stops in the middle of a record, so it can exceed this
     /// number.

@@ -28,9 +28,9 @@ package struct Turn {
     }
 
     /// Adds the work of delivering `message` to `count` receivers to `servedReceivers`. Each delivery counts as 1, plus
-    /// 1 for every 4 KiB of payload.
+    /// 1 for every 4 KiB of payload and headers.
     mutating func countReceivers(_ count: Int, of message: Message) {
-        servedReceivers += count * (1 + message.payload.count / DeliveryBacklog.bytesPerReceiver)
+        servedReceivers += count * DeliveryBacklog.cost(of: message)
     }
 
     /// Call this when a topic change has updated `count` subscriptions. Each update counts as one delivery in
