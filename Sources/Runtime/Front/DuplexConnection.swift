@@ -408,7 +408,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     func write(_ parts: EventParts) {
         let isShared = loop.encoder.hasBody(of: parts, window: window)
         let body = loop.encoder.body(of: parts, window: window, counting: &loop.counters)
-        write(buffers: frame(parts, around: body), isShared: isShared)
+        // Only the body can be shared. The head and the tail are this connection's own.
+        write(buffers: frame(parts, around: body), sharedBytes: isShared ? body.bytes.count : 0)
     }
 
     /// Performs steps that the protocol adapter produced without a request from the client. Their output does not count

@@ -26,16 +26,16 @@ extension ClientConnection {
         sendOrScheduleQueue()
     }
 
-    /// Writes one frame that consists of several buffers. Set `isShared` if other connections get the same body.
-    func write(buffers: [WireBytes], isShared: Bool = false) {
+    /// Writes one frame that consists of several buffers. Other connections get `sharedBytes` of its bytes too.
+    func write(buffers: [WireBytes], sharedBytes: Int = 0) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)
-        enqueue(buffers: buffers, isShared: isShared)
+        enqueue(buffers: buffers, sharedBytes: sharedBytes)
     }
 
     /// Queues all buffers of one frame before sending any of them. Sending can trigger other output, such as a pong,
     /// and that output must not end up in the middle of the frame.
-    func enqueue(buffers: [WireBytes], isShared: Bool = false) {
+    func enqueue(buffers: [WireBytes], sharedBytes: Int = 0) {
         guard stage == .open, let connection, transport != nil else { return }
         if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
         count(buffers.reduce(0) { $0 + $1.uncompressedSize }, 1)
@@ -43,8 +43,9 @@ extension ClientConnection {
         for bytes in buffers {
             outbound.queue.append(bytes.buffer)
             outbound.queuedBytes += bytes.count
-            if !isShared { outbound.unsharedBytes += bytes.count }
+            outbound.unsharedBytes += bytes.count
         }
+        outbound.unsharedBytes -= sharedBytes
         sendOrScheduleQueue()
     }
 
