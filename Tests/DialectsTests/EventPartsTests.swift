@@ -67,6 +67,46 @@ struct EventPartsTests {
         }
     }
 
+    /// A delivery with a payload of one byte, a content type, a large header, and a header that MQTT cannot express.
+    private func deliveryWithHeaders() -> Notice {
+        let headers = [
+            MessageHeader(name: ":mqtt-properties", value: [4, 0x03, 0, 1, 0x74]),
+            MessageHeader(name: "a", value: [UInt8](repeating: 0x78, count: 5_000)),
+            MessageHeader(name: "b", value: [0xC2, 0x9F]),
+        ]
+        let message = Message(
+            topic: name("chat"), generation: 1, offset: 7, event: "new-message", key: nil, publisher: "", source: "s1",
+            messageID: nil, expiry: nil, payload: [0x31],
+            metadata: MessageMetadata(contentType: .json, headers: headers))
+        let record = Record(
+            origin: partition.origin, slot: Slot(of: message.topic), position: 3, time: time, seen: 1,
+            body: .message(message))
+        let delivery = ConsumerDelivery(
+            item: Sequenced(sequence: 9, record: record), number: 1, guarantee: .atLeastOnce, isRedelivery: false,
+            subscriptions: [], tag: [])
+        return .consumer(.delivery(delivery))
+    }
+
+    @Test("have the publisher's MQTT properties in the shared body")
+    func sharedProperties() throws {
+        let parts = try #require(mqtt(properties: [0x22, 0, 5]).parts(of: deliveryWithHeaders()))
+        // The remaining length is 5,024. The properties have 5,013 bytes, and start with the topic alias.
+        let head: [UInt8] = [0x32, 0xA0, 0x27, 0, 4, 0x63, 0x68, 0x61, 0x74, 0, 1, 0x95, 0x27, 0x23, 0, 1]
+        var body: [UInt8] = [0x03, 0, 1, 0x74, 0x26, 0, 1, 0x61, 0x13, 0x88]
+        body += [UInt8](repeating: 0x78, count: 5_000)
+        body.append(0x31)
+        #expect(parts.head == head)
+        #expect(parts.body.encode(parts.item) == body)
+    }
+
+    @Test("count the shared MQTT properties towards the client's packet limit")
+    func propertiesAtLimit() {
+        let notice = deliveryWithHeaders()
+        // Without a topic alias, the packet has 5,024 (0x13A0) bytes.
+        #expect(mqtt(properties: [0x27, 0, 0, 0x13, 0xA0]).parts(of: notice) != nil)
+        #expect(mqtt(properties: [0x27, 0, 0, 0x13, 0x9F]).parts(of: notice) == nil)
+    }
+
     @Test("do not exist for a retained MQTT message, or for a packet above the client's limit")
     func unsplit() {
         #expect(mqtt(properties: []).parts(of: delivery(1, .atLeastOnce, tag: [1])) == nil)

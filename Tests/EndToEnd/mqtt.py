@@ -1,5 +1,6 @@
 """A small MQTT client that sends exactly the packets that a test asks for, and acknowledges nothing by itself."""
 
+import io
 import socket
 import struct
 from dataclasses import dataclass
@@ -16,6 +17,17 @@ def sized(body):
     while length > 127:
         length, prefix = length >> 7, prefix + bytes([length & 127 | 128])
     return prefix + bytes([length]) + body
+
+
+def read_sized(take):
+    """Reads what `sized` has written. `take(count)` must return the next `count` bytes."""
+    length = 0
+    for shift in (0, 7, 14, 21):
+        byte = take(1)[0]
+        length |= (byte & 127) << shift
+        if byte < 128:
+            break
+    return take(length)
 
 
 def field(text):
@@ -114,13 +126,8 @@ class Client:
 
     def read(self):
         """Returns the first byte and the body of the next packet. The body of a PUBLISH is a `Message`."""
-        first, length = self._take(1)[0], 0
-        for shift in (0, 7, 14, 21):
-            byte = self._take(1)[0]
-            length |= (byte & 127) << shift
-            if byte < 128:
-                break
-        body = self._take(length)
+        first = self._take(1)[0]
+        body = read_sized(self._take)
         return first, self._parse(first, body) if first >> 4 == 3 else body
 
     def _parse(self, first, body):
@@ -129,8 +136,8 @@ class Client:
         if qos:
             id, rest = int.from_bytes(rest[:2]), rest[2:]
         if self.packets.version == 5:
-            assert rest[0] < 128, "tests use short properties"
-            properties, rest = rest[1 : 1 + rest[0]], rest[1 + rest[0] :]
+            stream = io.BytesIO(rest)
+            properties, rest = read_sized(stream.read), stream.read()
         return Message(topic, rest, qos, bool(first & 1), bool(first & 8), id, properties)
 
     def expect(self, wanted):

@@ -8,6 +8,7 @@ import json
 import pytest
 from websockets.exceptions import ConnectionClosed
 
+import mqtt
 from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
 from live import Refused, connect
@@ -233,3 +234,33 @@ def test_a_rustydb_unsubscribe_does_not_cost_more_if_the_subscriptions_are_large
             return cost_of_replies(one_loop, wire, [{"type": "unsubscribe", "payload": {"topic": "a"}}] * 500)
 
     assert cost(100) < cost(1) * TOLERANCE + 0.2
+
+
+@pytest.mark.parametrize("packet_limit", [None, 1_000])
+def test_mqtt_properties_are_not_encoded_for_each_subscriber(one_loop, packet_limit):
+    """Subscribers with a packet limit do not get the large messages."""
+    properties = (b"\x26" + mqtt.field("name") + mqtt.field("Ж" * 30_000)) * 8
+    limits = b"\x27" + packet_limit.to_bytes(4) if packet_limit else b""
+    publisher, subscribers = mqtt.Client(one_loop), []
+
+    def deliver():
+        assert publisher.publish("large", b"large", properties=properties) == 0
+        assert publisher.publish("large", b"end") == 0
+        for subscriber in subscribers:
+            if not packet_limit:
+                message = subscriber.message()
+                assert (message.payload, message.properties) == (b"large", properties)
+            assert subscriber.message().payload == b"end"
+
+    def cost_with(count):
+        while len(subscribers) < count:
+            subscribers.append(mqtt.Client(one_loop, properties=limits))
+            assert subscribers[-1].subscribe("large", 1) == 1
+        return cpu_seconds(one_loop, deliver)
+
+    try:
+        few = cost_with(1)
+        assert cost_with(60) < few * TOLERANCE
+    finally:
+        for client in [publisher, *subscribers]:
+            client.close()

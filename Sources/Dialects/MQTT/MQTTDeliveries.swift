@@ -25,19 +25,23 @@ struct MQTTDeliveries {
         expectAcknowledgement(of: delivery)
     }
 
-    /// Like ``deliver(_:at:_:)``, but returns the packet instead of sending it. The header and the payload are
-    /// separate, so that receivers can share the payload.
+    /// Like ``deliver(_:at:_:)``, but returns the packet instead of sending it. The packet is split, so that
+    /// receivers can share the payload and the publisher's properties.
     ///
     /// Returns nil and changes nothing in two cases:
     ///
     /// - The message comes from the store of retained messages (it has a `tag`).
     /// - The message cannot be sent to this client.
     mutating func parts(of delivery: ConsumerDelivery, at now: WallTime, _ encoder: MQTTEncoder) -> EventParts? {
-        guard delivery.tag.isEmpty, let head = encode(delivery, encoder.version, at: now, with: encoder.head) else {
-            return nil
-        }
+        guard delivery.tag.isEmpty, let parts = split(delivery, at: now, encoder) else { return nil }
         if delivery.guarantee > .unacknowledged { expectAcknowledgement(of: delivery) }
-        return EventParts(delivery.item, head: head, body: .mqttPayload)
+        return parts
+    }
+
+    private mutating func split(_ delivery: ConsumerDelivery, at now: WallTime, _ encoder: MQTTEncoder) -> EventParts? {
+        guard let message = delivery.item.record.message else { return nil }
+        let head = encode(delivery, encoder.version, at: now, omitsHeaders: true) { encoder.head(of: $0, for: message) }
+        return head.map { EventParts(delivery.item, head: $0, body: .mqttBody(encoder.version)) }
     }
 
     private mutating func expectAcknowledgement(of delivery: ConsumerDelivery) {
@@ -77,7 +81,12 @@ struct MQTTDeliveries {
 
     private mutating func send(_ delivery: ConsumerDelivery, at now: WallTime, _ turn: inout MQTTTurn) -> Bool {
         let encoder = turn.encoder
-        let packet = encode(delivery, encoder.version, at: now) { packet in
+        if delivery.item.isLarge, delivery.tag.isEmpty {
+            // Encode the body last. If the packet is too large for the client, that work is not needed.
+            guard let parts = split(delivery, at: now, encoder) else { return false }
+            return turn.send(parts.head + parts.body.encode(parts.item))
+        }
+        let packet = encode(delivery, encoder.version, at: now, omitsHeaders: false) { packet in
             let bytes = encoder.publish(packet)
             return bytes.count <= encoder.packetLimit ? bytes : nil
         }
@@ -88,12 +97,12 @@ struct MQTTDeliveries {
     ///
     /// - Parameter bytes: encodes a packet; returns nil if the packet is too large.
     private mutating func encode(
-        _ delivery: ConsumerDelivery, _ version: MQTTVersion, at now: WallTime,
+        _ delivery: ConsumerDelivery, _ version: MQTTVersion, at now: WallTime, omitsHeaders: Bool,
         with bytes: (MQTTPacket.Publish) -> [UInt8]?
     ) -> [UInt8]? {
         let isFromStore = !delivery.tag.isEmpty
         guard let message = isFromStore ? RetainedMessage(row: delivery.item)?.message : delivery.item.record.message,
-            var packet = MQTTPacket.Publish(message, version, at: now)
+            var packet = MQTTPacket.Publish(message, version, at: now, omitsHeaders: omitsHeaders)
         else { return nil }
         (packet.qos, packet.id) = (MQTTQoS(delivery.guarantee), delivery.number)
         packet.isDuplicate = delivery.isRedelivery && packet.qos > .atMostOnce

@@ -53,32 +53,57 @@ extension Command.Publish {
 
 extension MQTTPacket.Publish {
     /// Translates a message for a subscriber, at QoS 0. Returns nil if MQTT cannot express the topic's name.
-    init?(_ message: Message, _ version: MQTTVersion, at now: WallTime) {
+    ///
+    /// - Parameter omitsHeaders: whether to leave out the properties that come from the message's headers. Set it if
+    ///   ``EventEncoding/mqttBody(_:)`` supplies them.
+    init?(_ message: Message, _ version: MQTTVersion, at now: WallTime, omitsHeaders: Bool = false) {
         let original = message.header(MQTTHeader.name) ?? Array(message.topic.unescaped.utf8)
         // Other protocols allow topic names that are invalid in MQTT. Deliver such a name in its escaped form.
         let name = String(mqtt: original).flatMap { $0.hasMQTTWildcard ? nil : $0 }
         guard let name = name ?? String(mqtt: message.topic.text.utf8) else { return nil }
         self.init(topic: name, payload: message.payload)
         guard version == .v5 else { return }
-        if let stored = message.header(MQTTHeader.properties) {
-            var reader = MQTTFieldReader(stored[...])
-            do { properties = try MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded) } catch {
-                // The properties may come from a newer version of Roost. If this node cannot parse them, it delivers
-                // the message without them.
-            }
-        }
+        if !omitsHeaders { properties.appendForwarded(of: message) }
         if let expiry = message.expiry {
             let milliseconds = max(expiry, now).milliseconds &- now.milliseconds
             properties.append(.messageExpiry, number: (max(1, milliseconds) - 1) / 1_000 + 1)
         }
+        if !omitsHeaders { properties.appendUserProperties(of: message) }
+    }
+}
+
+extension MQTTProperties {
+    fileprivate mutating func appendForwarded(of message: Message) {
+        guard let stored = message.header(MQTTHeader.properties) else { return }
+        var reader = MQTTFieldReader(stored[...])
+        // The properties may come from a newer version of Roost. If this node cannot parse them, it delivers the
+        // message without them.
+        guard let forwarded = try? MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded) else { return }
+        for entry in forwarded.entries { append(entry.property, entry.value) }
+    }
+
+    fileprivate mutating func appendUserProperties(of message: Message) {
         for header in message.headers {
             let prefix = header.isReserved ? MQTTHeader.userPrefix.utf8 : "".utf8
             guard header.name.utf8.starts(with: prefix),
                 let key = String(mqtt: header.name.utf8.dropFirst(prefix.count)), let value = String(mqtt: header.value)
             else { continue }
-            properties.append(.user, .pair(key, value))
+            append(.user, .pair(key, value))
         }
     }
+}
+
+extension Message {
+    /// The encoded MQTT 5 properties that come from the message's headers. They are the same for all subscribers.
+    fileprivate var sharedMQTTProperties: [UInt8] {
+        var properties = MQTTProperties()
+        properties.appendForwarded(of: self)
+        properties.appendUserProperties(of: self)
+        return properties.encodedEntries
+    }
+
+    /// The size of the properties in ``EventEncoding/mqttBody(_:)`` for MQTT 5, in bytes.
+    var sharedMQTTPropertyBytes: Int { metadata?.mqttPropertyBytes { sharedMQTTProperties.count } ?? 0 }
 }
 
 extension EventEncoding {
@@ -91,8 +116,17 @@ extension EventEncoding {
         }
     }
 
-    /// Only the payload of a PUBLISH. It is the same for all subscribers.
-    static let mqttPayload = EventEncoding(id: 42, isBinary: true) { $0.record.message?.payload ?? [] }
+    /// The end of a PUBLISH, which is the same for all subscribers: the properties that come from the message's headers
+    /// (only in MQTT 5), and then the payload. ``MQTTEncoder/head(of:for:)`` encodes the start.
+    static func mqttBody(_ version: MQTTVersion) -> EventEncoding {
+        version == .v5 ? mqttPropertiesAndPayload : mqttPayload
+    }
+
+    private static let mqttPayload = EventEncoding(id: 42, isBinary: true) { $0.record.message?.payload ?? [] }
+    private static let mqttPropertiesAndPayload = EventEncoding(id: 43, isBinary: true) { item in
+        guard let message = item.record.message else { return [] }
+        return message.sharedMQTTProperties + message.payload
+    }
 }
 
 extension MQTTQoS {

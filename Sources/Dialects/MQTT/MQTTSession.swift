@@ -84,8 +84,11 @@ struct MQTTSession {
     mutating func parts(of notice: Notice, _ encoder: MQTTEncoder) -> EventParts? {
         switch notice {
         case .event(let item):
-            let packet = item.record.message.flatMap { MQTTPacket.Publish($0, encoder.version, at: context.clock()) }
-            return packet.flatMap(encoder.head).map { EventParts(item, head: $0, body: .mqttPayload) }
+            guard let message = item.record.message,
+                let packet = MQTTPacket.Publish(message, encoder.version, at: context.clock(), omitsHeaders: true),
+                let head = encoder.head(of: packet, for: message)
+            else { return nil }
+            return EventParts(item, head: head, body: .mqttBody(encoder.version))
         case .consumer(.delivery(let delivery)): return deliveries.parts(of: delivery, at: context.clock(), encoder)
         default: return nil
         }

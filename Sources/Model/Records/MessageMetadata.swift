@@ -1,3 +1,5 @@
+import Synchronization
+
 /// What a message's payload contains.
 package enum ContentType: UInt8, Sendable {
     /// One JSON value.
@@ -48,6 +50,8 @@ package final class MessageMetadata: Equatable, Sendable {
     package let excludedSession: String?
     /// The size of all header names and values in bytes.
     package let headerBytes: Int
+    /// The result of ``mqttPropertyBytes(measure:)``; negative until it is known.
+    private let knownPropertyBytes = Atomic<Int>(-1)
 
     /// The maximum number of headers in a message.
     package static let headerLimit = 256
@@ -68,6 +72,16 @@ package final class MessageMetadata: Equatable, Sendable {
         self.headers = headers
         self.excludedSession = excludedSession
         headerBytes = headers.byteCount
+    }
+
+    /// Returns the size of the headers as MQTT properties, in bytes. Every MQTT subscriber needs this number, and
+    /// measuring is slow. So the method remembers the first result of `measure`.
+    package func mqttPropertyBytes(measure: () -> Int) -> Int {
+        let known = knownPropertyBytes.load(ordering: .relaxed)
+        guard known < 0 else { return known }
+        let measured = measure()
+        knownPropertyBytes.store(measured, ordering: .relaxed)
+        return measured
     }
 
     package static func == (left: MessageMetadata, right: MessageMetadata) -> Bool {

@@ -61,25 +61,43 @@ struct MQTTEncoder {
             ?? packet(kind, id.bytes, MQTTProperties(), payload: codes)
     }
 
-    func publish(_ publish: MQTTPacket.Publish) -> [UInt8] { self.publish(publish, omitsPayload: false) }
-
-    /// Encodes the part of a PUBLISH that comes before the payload. Returns nil if the whole packet would exceed the
-    /// client's size limit.
-    func head(of publish: MQTTPacket.Publish) -> [UInt8]? {
-        let head = self.publish(publish, omitsPayload: true)
-        return head.count + publish.payload.count <= packetLimit ? head : nil
+    func publish(_ publish: MQTTPacket.Publish) -> [UInt8] {
+        var bytes = head(of: publish, sharedPropertyBytes: 0, spareCapacity: publish.payload.count)
+        bytes.append(contentsOf: publish.payload)
+        return bytes
     }
 
-    private func publish(_ publish: MQTTPacket.Publish, omitsPayload: Bool) -> [UInt8] {
+    /// Encodes the part of a PUBLISH that comes before ``EventEncoding/mqttBody(_:)``. Returns nil if the whole packet
+    /// would exceed the client's size limit.
+    ///
+    /// - Parameter publish: the packet for `message`, created with `omitsHeaders`.
+    func head(of publish: MQTTPacket.Publish, for message: Message) -> [UInt8]? {
+        let shared = version == .v5 ? message.sharedMQTTPropertyBytes : 0
+        let head = self.head(of: publish, sharedPropertyBytes: shared, spareCapacity: 0)
+        return head.count + shared + publish.payload.count <= packetLimit ? head : nil
+    }
+
+    /// Encodes a PUBLISH without its payload.
+    ///
+    /// - Parameter sharedPropertyBytes: the size of further properties that will follow the returned bytes.
+    private func head(of publish: MQTTPacket.Publish, sharedPropertyBytes: Int, spareCapacity: Int) -> [UInt8] {
         var header = ByteWriter()
         header.mqttField(publish.topic.utf8)
         if publish.qos > .atMostOnce { header.u16(publish.id) }
-        var bytes = packet(
-            .publish, header.bytes, publish.properties, payload: publish.payload, omitsPayload: omitsPayload)
-        bytes[0] |= publish.qos.rawValue << 1
-        if publish.isDuplicate { bytes[0] |= 8 }
-        if publish.isRetained { bytes[0] |= 1 }
-        return bytes
+        if version == .v5 {
+            let own = publish.properties.encodedEntries
+            header.varint(UInt64(own.count + sharedPropertyBytes))
+            header.raw(own)
+        }
+        var writer = ByteWriter(reservingCapacity: 5 + header.bytes.count + spareCapacity)
+        var first = MQTTPacket.Kind.publish.firstByte
+        first |= publish.qos.rawValue << 1
+        if publish.isDuplicate { first |= 8 }
+        if publish.isRetained { first |= 1 }
+        writer.u8(first)
+        writer.varint(UInt64(header.bytes.count + sharedPropertyBytes + publish.payload.count))
+        writer.raw(header.bytes)
+        return writer.bytes
     }
 
     /// Encodes a packet with `sentence` as its Reason String.
@@ -97,18 +115,17 @@ struct MQTTEncoder {
     }
 
     private func packet(
-        _ kind: MQTTPacket.Kind, _ header: [UInt8], _ properties: MQTTProperties?, payload: [UInt8] = [],
-        omitsPayload: Bool = false
+        _ kind: MQTTPacket.Kind, _ header: [UInt8], _ properties: MQTTProperties?, payload: [UInt8] = []
     ) -> [UInt8] {
         var encoded = ByteWriter(reservingCapacity: 0)
         if version == .v5 { properties?.write(to: &encoded) }
         let length = header.count + encoded.bytes.count + payload.count
-        var writer = ByteWriter(reservingCapacity: length + 5 - (omitsPayload ? payload.count : 0))
+        var writer = ByteWriter(reservingCapacity: length + 5)
         writer.u8(kind.firstByte)
         writer.varint(UInt64(length))
         writer.raw(header)
         writer.raw(encoded.bytes)
-        if !omitsPayload { writer.raw(payload) }
+        writer.raw(payload)
         return writer.bytes
     }
 }

@@ -71,7 +71,12 @@ struct MQTTProperties: Equatable {
 
     /// Writes the length and the properties.
     func write(to writer: inout ByteWriter) {
-        guard !entries.isEmpty else { return writer.u8(0) }
+        writer.lengthPrefixed(encodedEntries)
+    }
+
+    /// The properties as they appear in a packet, without their total length.
+    var encodedEntries: [UInt8] {
+        guard !entries.isEmpty else { return [] }
         var fields = ByteWriter()
         for entry in entries {
             fields.u8(entry.property.rawValue)
@@ -86,7 +91,7 @@ struct MQTTProperties: Equatable {
                 fields.mqttField(value.utf8)
             }
         }
-        writer.lengthPrefixed(fields.bytes)
+        return fields.bytes
     }
 }
 
