@@ -13,8 +13,10 @@ MEBIBYTE = 1 << 20
 _topics = (f"bystanders/{number}" for number in itertools.count(1))
 
 
-def memory(node, field="VmRSS"):
-    """The node's resident memory in bytes. With the field `VmHWM`, returns the most that it ever had."""
+def memory(node, field="RssAnon"):
+    """The node's resident memory in bytes. It leaves out the program's code, which the kernel loads and drops at will.
+
+    With the field `VmRSS`, it includes the code. With `VmHWM`, it returns the highest `VmRSS` so far."""
     status = Path(f"/proc/{node.process.pid}/status").read_text()
     return int(re.search(rf"{field}:\s+(\d+) kB", status)[1]) * 1_024
 

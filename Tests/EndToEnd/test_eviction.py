@@ -50,7 +50,7 @@ def assert_survives(node, attack):
                 break
         eventually("the node has closed connections", lambda: closed(node, "memory") >= 20)
         # Resident memory includes the program's code, and free parts of the heap.
-        eventually("the node has freed their memory", lambda: memory(node) < MEMORY + 64 * MEBIBYTE)
+        eventually("the node has freed their memory", lambda: memory(node, "VmRSS") < MEMORY + 64 * MEBIBYTE)
     assert "closes the connections that use the most memory" in node.log.read_text()
 
 

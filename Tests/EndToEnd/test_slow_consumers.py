@@ -6,10 +6,10 @@ import random
 import resource
 import threading
 import time
-from pathlib import Path
 
 import pytest
 
+from bystanders import memory
 from cluster import Cluster, eventually
 from wire import Account, Wire, masked
 
@@ -186,13 +186,6 @@ def test_a_slow_subscriber_of_a_memory_topic_is_notified_of_every_lost_message(n
         assert account.gaps >= 1 and account.missed > 0
         assert account.events + account.missed == goal
     expect_live(node, publisher, readers)
-
-
-def memory(node):
-    """The resident memory of a node in bytes."""
-    status = Path(f"/proc/{node.process.pid}/status").read_text()
-    (line,) = [line for line in status.splitlines() if line.startswith("VmRSS:")]
-    return int(line.split()[1]) << 10
 
 
 DEAD = 1_000
