@@ -1,59 +1,72 @@
-"""A user whose subscriptions keep an event loop far behind is disconnected. Other users go on."""
+"""If an event loop falls far behind, the subscribers of costly messages read them from the log and miss nothing."""
 
 import itertools
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
+import mqtt
 from cluster import Cluster
-from live import Gone, live
-from tokens import auth_flags, token
+from live import live
 
-ADMIN, ANN, EVE = token("root", ["admin"]), token("ann", ["user"]), token("eve", ["user"])
 TOPIC = "a/a/a/a"
 # All these wildcards match the topic.
 WILDCARDS = ["/".join(levels) for levels in itertools.product("+a", repeat=4)][:-1]
+POSTPONED = "roost_postponed_subscribers_total"
 
 
-def loop_of(greeting):
-    return greeting["data"]["sessionId"].split(".")[0]
+@pytest.fixture
+def pair(monkeypatch):
+    """Two nodes. The second has no subscribers, so nothing slows a publisher down there."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(2) as cluster:
+        yield cluster
 
 
-def client_on_another_loop(stack, node, user, other):
-    while True:
-        client = stack.enter_context(live(node, token=user))
-        if loop_of(client.session) != loop_of(other.session):
-            return client
-
-
-def add_costly_subscriptions(client):
-    for number, wildcard in enumerate(WILDCARDS):
-        client.subscribe(wildcard, filters={"number": number})
-
-
-def test_the_user_who_causes_a_backlog_is_disconnected_and_loses_nothing(tmp_path):
-    with Cluster(1, *auth_flags(tmp_path, "loops: 2\n"), token=ADMIN) as cluster, ExitStack() as stack:
-        node = cluster[0]
-        publisher = stack.enter_context(live(node, token=EVE))
-        publisher.create(TOPIC)
-        ann, eve = (client_on_another_loop(stack, node, user, publisher) for user in (ANN, EVE))
-        for client in (ann, eve):
-            client.subscribe(TOPIC, filters={"last": True})
-        add_costly_subscriptions(eve)
-        for _ in range(50):
-            add_costly_subscriptions(client_on_another_loop(stack, node, EVE, publisher))
-
-        # The publisher's loop has no subscribers, so nothing slows the publisher down.
-        names = ",".join([TOPIC] * 100)
-        many = {"method": "publish", "attributes": {"topicName": names, "message": {"number": -1}}}
-        for _ in range(20):
+def flood_until_postponed(publisher, node):
+    """Publishes bursts of 10,000 messages, each followed by a numbered one. Returns the number of bursts."""
+    many = {"method": "publish", "attributes": {"topicName": ",".join([TOPIC] * 100), "message": {"number": -1}}}
+    for burst in range(20):
+        for _ in range(10):
             publisher.send({"method": "batch", "attributes": {"messages": [many] * 10}})
-        publisher.publish(TOPIC, {"last": True})
+        publisher.publish(TOPIC, {"last": True, "burst": burst})
+        if node.metric(POSTPONED) > 0:
+            return burst + 1
+    raise AssertionError("the node has switched no subscriber to the log")
 
-        assert ann.take(1)[0]["data"] == {"last": True}
-        with pytest.raises(Gone) as gone:
-            eve.take(1)
-        assert gone.value.code == 1013
-        resumed = stack.enter_context(live(node, token=EVE))
-        resumed.subscribe(TOPIC, filters={"last": True}, since=eve.cursor[TOPIC])
-        assert resumed.take(1)[0]["data"] == {"last": True}
+
+@pytest.mark.parametrize("wildcards, connections", [(WILDCARDS, 40), ([], 300)], ids=["many filters", "many clients"])
+def test_subscribers_with_filters_stay_connected_and_miss_nothing(pair, wildcards, connections):
+    with ExitStack() as stack:
+        publisher = stack.enter_context(live(pair[1]))
+        publisher.create(TOPIC)
+        clients = [stack.enter_context(live(pair[0])) for _ in range(connections)]
+        for client in clients:
+            client.subscribe(TOPIC, filters={"last": True})
+            for number, wildcard in enumerate(wildcards):
+                client.subscribe(wildcard, filters={"number": number})
+
+        bursts = flood_until_postponed(publisher, pair[0])
+
+        for client in clients[3:]:
+            client.close()
+        publisher.publish(TOPIC, {"last": True, "burst": bursts})
+        for client in clients[:3]:
+            assert [event["data"]["burst"] for event in client.take(bursts + 1)] == list(range(bursts + 1))
+
+
+def test_mqtt_subscribers_stay_connected_and_miss_nothing(pair):
+    with ExitStack() as stack:
+        publisher = stack.enter_context(live(pair[1]))
+        publisher.create(TOPIC)
+        clients = [stack.enter_context(closing(mqtt.Client(pair[0]))) for _ in range(300)]
+        for client in clients:
+            assert client.subscribe(TOPIC) == 0
+
+        bursts = flood_until_postponed(publisher, pair[0])
+
+        for client in clients[1:]:
+            client.close()
+        for burst in range(bursts):
+            payloads = [clients[0].message().payload for _ in range(10_001)]
+            assert len(set(payloads[:-1])) == 1 and payloads[-1].endswith(b"%d}" % burst)

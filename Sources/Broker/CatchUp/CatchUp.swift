@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Serves subscribers from the log until they can join the live stream.
@@ -7,6 +8,8 @@ package final class CatchUp {
     private let monitoring: MonitoringHandler
     private let feeds: Feeds
     private var sweeps = FeedSweeps()
+    /// The feeds that were switched to the log because the loop was far behind, and have not started to catch up.
+    private var postponed = Deque<(connection: ConnectionID, topic: TopicIndex)>()
 
     package init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
         self.context = context
@@ -204,6 +207,43 @@ package final class CatchUp {
         for sessionIndex in congested { stopLiveDelivery(sessionIndex, topic, &turn) }
     }
 
+    /// Switches the subscribers that are served one by one to the log. Subscribers that share their output stay live.
+    func postponeIndividualFeeds(of topic: TopicIndex, _ turn: inout Turn) {
+        let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
+        guard !connections.isEmpty else { return }
+        if postponed.isEmpty { turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause) }
+        turn.countUpdates(connections.count)
+        feeds.sendListCursor(topic, &turn)
+        for connection in connections {
+            guard let sessionIndex = context.sessions.index(of: connection) else { continue }
+            stopLiveDelivery(sessionIndex, topic, &turn)
+            postponed.append((connection, topic))
+            context.counters[.postponements] += 1
+        }
+    }
+
+    /// Lets postponed feeds start to catch up, as many as fit into one round.
+    func resumePostponedFeeds(_ turn: inout Turn) {
+        var work = 0
+        while work < FeedSweeps.feedsPerRound, let (connection, topic) = postponed.popFirst() {
+            work += 1
+            guard let sessionIndex = context.sessions.index(of: connection),
+                let feed = context.sessions[sessionIndex].feeds[topic], let reading = feed.reading
+            else { continue }
+            // The member of a queue group gets nothing through its feed, so it need not read what it has missed.
+            if feed.selectors?.count == 1, feed.selectors?[0].acceptsNothing == true, reading.read == nil,
+                !reading.isHeld
+            {
+                skip(to: context.topics[topic].heads, sessionIndex, topic, &turn)
+                feeds.edit(sessionIndex, topic) { $0.after = max($0.after, context.topics.deliveredThrough) }
+            }
+            work += replayCost(sessionIndex, topic)
+            continueCatchUp(sessionIndex, topic, &turn)
+        }
+        guard !postponed.isEmpty else { return postponed = [] }
+        turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause)
+    }
+
     /// Updates the feeds of a session that has become congested, or has drained. Many feeds take several rounds.
     private func updateFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
@@ -224,7 +264,8 @@ package final class CatchUp {
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
             let recent = state.recent.after(reading.after)
         else { return 0 }
-        return recent.reduce(0) { $0 + ($1.record.message.map(DeliveryBacklog.cost(of:)) ?? 1) }
+        let selectorCount = context.sessions[sessionIndex].feeds[topic]?.selectors?.count ?? 0
+        return recent.reduce(0) { $0 + selectorCount / 8 + ($1.record.message.map(DeliveryBacklog.cost(of:)) ?? 1) }
     }
 
     private func update(_ topics: ArraySlice<TopicIndex>, of sessionIndex: SessionIndex, _ turn: inout Turn) {

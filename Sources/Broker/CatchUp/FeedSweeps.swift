@@ -12,7 +12,7 @@ struct FeedSweeps {
     /// A session with at most this many feeds needs no sweep, unless it has messages to replay.
     static let immediateFeeds = 64
     /// How many feeds are handled before the event loop serves its sockets again.
-    private static let feedsPerRound = 8_192
+    static let feedsPerRound = 8_192
     /// How many feeds of one session are handled before the next session gets its turn.
     private static let feedsPerPortion = 512
     /// Listing and sorting this many feeds takes about as long as handling one.

@@ -256,24 +256,38 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers a topic's latest message to the consumers of that topic, and returns their number.
-    func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
+    /// Offers a topic's latest message to the consumers of that topic, and returns how many of them it has visited.
+    func offerToConsumers(
+        _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
+    ) -> Int {
         let (name, partition) = (message.topic, item.record.partition(of: message))
+        if !context.topics.allConsumersBehind.isEmpty, context.topics.allConsumersBehind[name] == consumers.version {
+            return 0
+        }
         let receivers = consumers.receivers(ofMessageIn: name)
+        let isPostponed = lag.postpones(item.sequence, costing: receivers.count)
+        var behindCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: message)
-            guard !consumer.reader.isBehind(in: name), !consumer.reader.hasRead(message.offset, of: partition, in: name)
-            else { continue }
+            guard !consumer.reader.isBehind(in: name) else {
+                behindCount += 1
+                continue
+            }
+            if consumer.reader.hasRead(message.offset, of: partition, in: name) { continue }
             let isReadable = loader.mayRead(topic, consumer)
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
-            } else if isReadable, consumer.window.room > 0, !consumer.mustPause(turn) {
+            } else if isReadable, !isPostponed, consumer.window.room > 0, !consumer.mustPause(turn) {
                 consumer.reader.advance(to: context.topics[topic].delivered, in: name)
                 loader.append(item, to: consumer, &turn)
             } else if isReadable || consumer.key.isGroup {
                 consumer.reader.fallBehind(before: item, message, heads: context.topics[topic].heads)
+                if isPostponed { context.counters[.postponements] += 1 }
             }
             serve(consumer, &turn)
+        }
+        if behindCount == receivers.count, behindCount >= context.settings.lag.costlySteps {
+            context.topics.allConsumersBehind[name] = consumers.version
         }
         return receivers.count
     }

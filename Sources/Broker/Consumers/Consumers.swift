@@ -17,6 +17,8 @@ package final class Consumers {
     package private(set) var wildcardCount = 0
     /// The last result of ``receivers(ofMessageIn:)``; nil after the consumers or their filters have changed.
     private var lastReceivers: (topic: TopicName, consumers: [Consumer])?
+    /// Grows whenever the consumers or their filters change.
+    private(set) var version: UInt64 = 0
     private(set) var shapes = ShapesOfUsers()
     /// The members of the consumer groups.
     var groups = ConsumerGroups()
@@ -33,7 +35,7 @@ package final class Consumers {
 
     package func insert(_ consumer: Consumer) {
         all[consumer.id] = consumer
-        lastReceivers = nil
+        noteChange()
         if let client = consumer.client {
             ofConnections[client.connection] = consumer
         } else {
@@ -47,7 +49,7 @@ package final class Consumers {
     ///   the dispatcher if it is still responsible for the group.
     package func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
-        lastReceivers = nil
+        noteChange()
         if let client = consumer.client { ofConnections[client.connection] = nil }
         groupMemory.remove(consumer.id)
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
@@ -55,7 +57,7 @@ package final class Consumers {
 
     package func add(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.append(consumer.id) }
-        lastReceivers = nil
+        noteChange()
         shapes.insert(filter, of: consumer.key)
         filterCount += 1
         if filter.exact == nil { wildcardCount += 1 }
@@ -64,12 +66,14 @@ package final class Consumers {
 
     package func remove(_ filter: TopicFilter, of consumer: Consumer) {
         ofFilters.edit(filter) { $0.remove(consumer.id) }
-        lastReceivers = nil
+        noteChange()
         shapes.remove(filter, of: consumer.key)
         filterCount -= 1
         if filter.exact == nil { wildcardCount -= 1 }
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
+
+    private func noteChange() { (lastReceivers, version) = (nil, version + 1) }
 
     /// The number of subscriptions that match each topic. To bound the work, the method checks at most `limit` topic
     /// names against wildcards. The counts can therefore miss some wildcard subscriptions.

@@ -5,7 +5,8 @@ import Model
 /// A subscriber receives the messages of a topic in one of three ways. In all three, it receives each message once:
 /// - A subscriber that wants every message is on the topic's list of live receivers.
 /// - For a subscriber with filters, each message is checked individually.
-/// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``).
+/// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``). So do the subscribers
+///   of costly messages if this loop has fallen behind (``DeliveryLag``).
 final class Deliverer: RecordDeliverer {
     private let context: ShardContext
     private let consumers: Consumers
@@ -19,7 +20,7 @@ final class Deliverer: RecordDeliverer {
     private let consumerHandler: ConsumerHandler
     private let topicUpdater: TopicUpdater
     private let subscriptionLifecycle: SubscriptionLifecycle
-    private let costlyUsers: CostlyUsers
+    private var lag: DeliveryLag
     private var backlog: DeliveryBacklog
     private let fence: DeliveryFence
     /// The local sequence number of the last record that the oldest waiting input needs. See ``WaitingInputs``.
@@ -29,7 +30,7 @@ final class Deliverer: RecordDeliverer {
         context: ShardContext, consumers: Consumers, monitoring: MonitoringHandler, feeds: Feeds, catchUp: CatchUp,
         retained: RetainedHandler, numbering: NumberingHandler, consumerSender: ConsumerSender,
         groups: QueueGroupHandler, consumerHandler: ConsumerHandler, topicUpdater: TopicUpdater, receiversPerStep: Int,
-        fence: DeliveryFence, costlyUsers: CostlyUsers, subscriptionLifecycle: SubscriptionLifecycle
+        fence: DeliveryFence, subscriptionLifecycle: SubscriptionLifecycle
     ) {
         self.fence = fence
         self.context = context
@@ -44,7 +45,7 @@ final class Deliverer: RecordDeliverer {
         self.consumerHandler = consumerHandler
         self.topicUpdater = topicUpdater
         self.subscriptionLifecycle = subscriptionLifecycle
-        self.costlyUsers = costlyUsers
+        lag = DeliveryLag(limits: context.settings.lag)
         backlog = DeliveryBacklog(receiversPerStep: receiversPerStep)
     }
 
@@ -108,9 +109,10 @@ final class Deliverer: RecordDeliverer {
             else { continue }
             let steps = deliver(item, message, topic, &turn)
             if steps > 0, next < batch.count || backlog.hasMoreInMailbox {
-                costlyUsers.count(steps: steps, for: message, topic, &turn)
+                lag.count(steps: steps, of: item.sequence, context.ledger)
+                if lag.postpones(item.sequence, costing: steps) { catchUp.postponeIndividualFeeds(of: topic, &turn) }
             }
-            if steps > 0 { catchUp.delivered(in: topic, &turn) }
+            if steps > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
                 if next < batch.count, !inspectsAllMessages {
                     next = context.topics.skipUnreadMessages(in: batch, from: next, through: last)
@@ -130,10 +132,9 @@ final class Deliverer: RecordDeliverer {
             }
         }
         backlog.advance(to: next)
-        if !isBehind { costlyUsers.loopCaughtUp() }
     }
 
-    /// Delivers one message, and returns the number of steps that this took. See ``CostlyUsers``.
+    /// Delivers one message, and returns the number of steps that this took. See ``DeliveryLag``.
     private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
@@ -156,7 +157,7 @@ final class Deliverer: RecordDeliverer {
         context.topics.appendToRecent(item, of: topic, within: context.settings)
         if !groups.isEmpty || context.topics[topic].holdsGroups { groups.offer(item, message, &turn) }
         if context.topics[topic].holdsConsumers { consumerHandler.mergeRecord(item, &turn) }
-        var steps = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, &turn) : 0
+        var steps = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, lag, &turn) : 0
         if item.isLost { return 0 }
         let deliveredBefore = context.counters[.delivered]
         defer {
@@ -171,7 +172,7 @@ final class Deliverer: RecordDeliverer {
                 feeds.sendListCursor(topic, &turn)
                 context.counters[.delivered] += UInt64(context.topics[topic].listedCount)
                 turn.countReceivers(context.topics[topic].listedCount, of: message)
-                steps += context.topics[topic].listedCount
+                steps += feeds.listedBranches(of: topic).count
                 turn.emit(.fanOut(list, item))
             }
         }
@@ -185,7 +186,8 @@ final class Deliverer: RecordDeliverer {
             else { continue }
             feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
         }
-        return steps + max(context.topics[topic].selective.count, selected.checkedSelectorCount)
+        return steps
+            + max(context.topics[topic].selective.count, selected.checkedSelectorCount, selected.checkedFieldCount)
     }
 
     /// Delivers pending records to bring the given topics up to date. Stops early if it reaches the work limit of one

@@ -41,6 +41,8 @@ enum Deadline: Hashable {
     case topicWork
     /// The next round of ``FeedSweeps`` is due.
     case feedSweeps
+    /// The next postponed feeds may start to catch up. See ``CatchUp``.
+    case postponedFeeds
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
     /// See ``TopicConfirmations``.
     case topicConfirmations

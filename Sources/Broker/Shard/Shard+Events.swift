@@ -146,6 +146,7 @@ extension Shard {
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): requests.endCutOffRequests(at: node, &turn)
             case .feedSweeps: catchUp.sweepsAreDue(&turn)
+            case .postponedFeeds: catchUp.resumePostponedFeeds(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .groups: groups.groupsAreDue(&turn)

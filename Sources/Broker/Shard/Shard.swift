@@ -116,7 +116,6 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             retained: retained, numbering: numbering, consumerSender: consumerSender, groups: groups,
             consumerHandler: consumerHandler,
             topicUpdater: topicUpdater, receiversPerStep: receiversPerStep, fence: fence,
-            costlyUsers: CostlyUsers(context: context, consumers: consumers, feeds: feeds, catchUp: catchUp),
             subscriptionLifecycle: subscriptionLifecycle)
         publisher = Publisher(
             context: context, acknowledger: acknowledger, monitoring: monitoring, retained: retained,
@@ -169,7 +168,10 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
 
     /// Returns the connection that is waiting for the result of a read. Returns nil for a read that must finish even if
     /// the client disconnects.
-    package func connection(awaiting id: ReadID) -> ConnectionID? { agenda.connection(awaiting: id) }
+    package func connection(awaiting id: ReadID) -> ConnectionID? {
+        guard case .consumer(let consumer) = agenda.purpose(of: id) else { return agenda.connection(awaiting: id) }
+        return consumers[consumer]?.client?.connection
+    }
 
     /// Call this when the result of a read arrives. Returns a local sequence number. The shard must deliver all records
     /// up to that number before it handles the result.

@@ -11,6 +11,8 @@ package struct ShardCounters: Equatable, Sendable {
         case pages
         /// How often a connection was too slow for the live stream.
         case congestions
+        /// How often a subscriber was switched to the log because the event loop was far behind (``DeliveryLag``).
+        case postponements
         /// How many times subscribers were told that they had missed messages. A report that is broadcast to many
         /// subscribers counts once.
         case gaps

@@ -34,6 +34,7 @@ package struct ShardSettings: Sendable {
 
     package var connections = ConnectionSettings()
     package var reads = ReadSettings()
+    package var lag = LagSettings()
     package var queries = QueryQueueSettings()
     package var topics = TopicLimits()
     package var presence = PresenceSettings()
@@ -95,6 +96,17 @@ package struct ShardSettings: Sendable {
         package let historyMessages = 1_000
         /// The approximate maximum size of the payloads in a history reply, in bytes; default 1 MiB.
         package let historyBytes = 1_048_576
+    }
+
+    /// The limits on how far an event loop falls behind with its deliveries, in steps of work. See ``DeliveryLag``.
+    package struct LagSettings: Sendable {
+        /// A message is costly if it takes at least this many steps; default 16.
+        package var costlySteps = 16
+        /// The most steps that a record should wait for; default 500,000, which take about a third of a second.
+        package var steps = 500_000
+        /// Replaces ``steps`` while the loop's mailbox is filling up; default 65,536. A full mailbox makes the node
+        /// refuse all writes.
+        package let urgentSteps = 65_536
     }
 
     /// The limits for SQL queries.

@@ -18,7 +18,9 @@ package final class Feeds {
     }
 
     /// The branches (additional sessions of a connection) that are on a topic's list of receivers.
-    func listedBranches(of topic: TopicIndex) -> ConnectionList { listedBranches[topic] ?? ConnectionList() }
+    func listedBranches(of topic: TopicIndex) -> ConnectionList {
+        listedBranches.isEmpty ? ConnectionList() : listedBranches[topic] ?? ConnectionList()
+    }
 
     /// Starts to deliver a topic's messages to a session.
     func startFeed(_ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {

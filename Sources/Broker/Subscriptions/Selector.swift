@@ -104,6 +104,9 @@ package struct Selector: Hashable {
     /// Whether every message matches.
     var isUnconditional: Bool { events == nil && fields.isEmpty && headers.isEmpty }
 
+    /// Whether no message matches.
+    var acceptsNothing: Bool { events?.isEmpty == true }
+
     /// A description for people who operate the broker.
     var description: String {
         let names = events.map { "the event \($0.sorted().prefix(5).map { "\"\($0)\"" }.joined(separator: " or "))" }

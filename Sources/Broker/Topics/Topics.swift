@@ -30,6 +30,9 @@ package struct Topics {
     package var deliveredThrough: UInt64
     /// The topic creations, changes and deletions that the peers have not confirmed yet.
     var confirmations = TopicConfirmations()
+    /// The topics whose many consumers all read from the log, so that new messages need not be offered to them. An
+    /// entry is valid only while its value equals ``Consumers/version``. A consumer that catches up removes the entry.
+    var allConsumersBehind: [TopicName: UInt64] = [:]
 
     package init(deliveredThrough: UInt64 = 0) { self.deliveredThrough = deliveredThrough }
 

@@ -111,6 +111,10 @@ extension FrontFigures {
                 "roost_slow_consumers_total", .counter, help: "Connections that were too slow for the live stream.",
                 shard[.congestions]),
             Metric(
+                "roost_postponed_subscribers_total", .counter,
+                help: "Subscribers that were switched to the log because an event loop was far behind.",
+                shard[.postponements]),
+            Metric(
                 "roost_webhook_events_total", .counter, help: "Pusher webhook events of this node, by outcome.",
                 samples: [("delivered", counters[.webhooksDelivered]), ("dropped", counters[.webhooksDropped])]
                     .map { Metric.Sample(Double($1), labels: [.init("outcome", $0)]) }),

@@ -1,0 +1,194 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard that is far behind with its deliveries")
+struct DeliveryLagTests {
+    private let bench = Bench(settings: Self.settings, receiversPerStep: 256)
+    private let eve = Principal(user: "eve", roles: ["user"])
+    private let filtered = Command.follow("t", conditions: [.event("new-message")])
+
+    /// With 20 subscribers, the limit is reached after 100 messages.
+    private static var settings: ShardSettings {
+        var settings = ShardSettings()
+        settings.lag.steps = 2_000
+        return settings
+    }
+
+    init() {
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
+        bench.create("t")
+    }
+
+    private func subscribe(_ command: Command, count: UInt32 = 20, on open: (UInt32) -> ConnectionID) -> [ConnectionID]
+    {
+        (0..<count).map { index in
+            let session = open(index)
+            bench.send(command, from: session)
+            bench.settle()
+            _ = bench.lines(session)
+            return session
+        }
+    }
+
+    private func openConsumer(_ index: UInt32) -> ConnectionID {
+        let client = bench.openConsumer(index, as: eve, name: "c\(index)")
+        bench.send(.consumer(.subscribe([.init(.init(filter("t")), guarantee: .unacknowledged)])), from: client)
+        bench.replicateAll()
+        _ = bench.lines(client)
+        return client
+    }
+
+    private func publish(_ numbers: Range<Int>) { for number in numbers { bench.publish("t", "\(number)") } }
+
+    private func step() { bench.run { $0.deliverStep(takingAtMost: 512, at: bench.now, into: &$1) } }
+
+    /// Empties the mailbox, and returns the number of delivery steps that this took.
+    @discardableResult
+    private func deliverBacklog() -> Int {
+        var count = 0
+        repeat {
+            step()
+            count += 1
+        } while bench.shard.isBehind
+        return count
+    }
+
+    /// The numbers that a client has received since the last call.
+    private func received(_ client: ConnectionID) -> [Int] {
+        bench.lines(client).compactMap { $0.split(separator: " ").last.flatMap { Int($0) } }
+    }
+
+    /// Checks that a burst of 1,000 messages does not delay another topic, and that `clients` still get all of it.
+    private func expectPostponed(_ clients: [ConnectionID]) {
+        bench.create("other")
+        let bystander = bench.open(100)
+        bench.send(.follow("other"), from: bystander)
+        bench.settle()
+        publish(0..<1_000)
+        bench.publish("other", "7")
+        // Serving 20 clients would take 79 steps.
+        #expect(deliverBacklog() < 20)
+        #expect(received(bystander) == [7])
+        let early = clients.map(received)
+        #expect(early.allSatisfy { $0.count < 200 })
+        bench.settle()
+        publish(1_000..<1_001)
+        deliverBacklog()
+        #expect(zip(early, clients).allSatisfy { $0 + received($1) == Array(0...1_000) })
+        #expect(bench.closes.isEmpty)
+    }
+
+    @Test("serves subscribers with filters from the log, whoever they are", arguments: ["one", "many", "anonymous"])
+    func filters(users: String) {
+        expectPostponed(
+            subscribe(filtered) { index in
+                let name = users == "one" ? "eve" : users == "many" ? "eve\(index)" : ""
+                return bench.open(index, Principal(user: name, roles: ["user"]))
+            })
+    }
+
+    @Test("serves the many subscriptions of one connection from the log")
+    func branches() {
+        let connection = bench.open(99, eve)
+        expectPostponed(subscribe(.follow("t")) { bench.branch($0, of: connection) })
+    }
+
+    @Test("serves consumers from the log")
+    func consumers() { expectPostponed((0..<20).map(openConsumer)) }
+
+    @Test("serves a new consumer while all others of its topic are behind")
+    func newConsumer() {
+        for index: UInt32 in 0..<20 { bench.congest(openConsumer(index)) }
+        publish(0..<1_000)
+        deliverBacklog()
+        let client = openConsumer(20)
+        publish(1_000..<1_001)
+        deliverBacklog()
+        #expect(received(client) == [1_000])
+    }
+
+    @Test("keeps subscribers live if they share their output")
+    func sharedOutput() {
+        let clients = subscribe(.follow("t")) { bench.open($0, eve) }
+        publish(0..<1_000)
+        deliverBacklog()
+        #expect(clients.allSatisfy { received($0).count == 1_000 })
+    }
+
+    @Test("keeps a few subscribers with filters live")
+    func cheapMessages() {
+        let clients = subscribe(filtered, count: 15) { bench.open($0, eve) }
+        publish(0..<1_000)
+        deliverBacklog()
+        #expect(clients.allSatisfy { received($0).count == 1_000 })
+    }
+
+    @Test("keeps subscribers live if it is always busy, but no message waits long")
+    func steadyLoad() {
+        let clients = subscribe(filtered) { bench.open($0, eve) }
+        publish(0..<40)
+        // One step delivers 13 messages.
+        for first in stride(from: 40, to: 1_340, by: 13) {
+            publish(first..<first + 13)
+            step()
+        }
+        deliverBacklog()
+        #expect(clients.allSatisfy { received($0).count == 1_340 })
+    }
+
+    @Test("acts sooner if its mailbox fills up", arguments: [false, true])
+    func fillingMailbox(isFilling: Bool) {
+        let bench = Bench(receiversPerStep: 256)
+        bench.create("t")
+        bench.ledger.isMailboxFilling = isFilling
+        for index: UInt32 in 0..<100 {
+            bench.send(.follow("t", conditions: [.event("never")]), from: bench.open(index))
+        }
+        bench.settle()
+        for _ in 0..<1_000 { bench.publish("t", "1") }
+        repeat { bench.run { $0.deliverStep(takingAtMost: 512, at: bench.now, into: &$1) } } while bench.shard.isBehind
+        bench.turn()
+        #expect(bench.reads.count == (isFilling ? 100 : 0))
+    }
+
+    @Test("reads nothing from the log for the members of a queue group")
+    func queueGroup() {
+        for index: UInt32 in 0..<20 {
+            bench.send(.follow("t", group: Command.GroupOptions(name: "g")), from: bench.open(index, eve))
+            bench.replicate()
+            _ = bench.announced()
+            bench.settle()
+        }
+        publish(0..<1_000)
+        #expect(deliverBacklog() < 20)
+        bench.turn()
+        // The group itself may read.
+        #expect(bench.reads.count <= 1)
+    }
+
+    @Test("loses and repeats nothing, whatever happens meanwhile", arguments: 0..<20 as Range<UInt64>)
+    func randomEvents(seed: UInt64) {
+        var chance = RandomSource(seed: seed)
+        let clients = subscribe(filtered) { bench.open($0, eve) } + (20..<40).map(openConsumer)
+        var count = 0
+        for _ in 0..<300 {
+            let client = clients[Int(chance.next() % 40)]
+            switch chance.next() % 16 {
+            case 0:
+                let end = count + Int(chance.next() % 150)
+                publish(count..<end)
+                count = end
+            case 1: bench.congest(client)
+            case 2, 3: bench.drain(client)
+            case 4, 5: bench.turn()
+            case 6...9: for _ in 0..<min(bench.reads.count, 10) { bench.answerRead() }
+            default: step()
+            }
+        }
+        for client in clients { bench.drain(client) }
+        deliverBacklog()
+        bench.settle()
+        #expect(clients.allSatisfy { received($0) == Array(0..<count) })
+    }
+}
