@@ -18,7 +18,7 @@ struct MQTTClosingTests {
 
     @Test("passes a limited number of filters to the broker", arguments: [(3, 60), (1_000, 2_040)])
     func filters(packetCount: Int, expected: Int) {
-        let filters: [UInt8] = Array(repeatElement([0, 1, UInt8(ascii: "#"), 0] as [UInt8], count: 30).joined())
+        let filters: [UInt8] = "abcdefghijklmnopqrstuvwxyz0123".utf8.flatMap { [0, 1, $0, 0] as [UInt8] }
         let subscribe: [UInt8] = [0x82, UInt8(2 + filters.count), 0, 1] + filters
         let conversation = connected()
         // The first packet is handled at once. The others wait for its answer.

@@ -92,6 +92,11 @@ class Packets:
     def subscribe(self, filter, options=0, properties=b""):
         return packet(0x82, b"\0\1" + self._properties(properties) + field(filter) + bytes([options]))
 
+    def subscribe_all(self, subscriptions):
+        """One SUBSCRIBE for a list of filters and their options."""
+        filters = b"".join(field(filter) + bytes([options]) for filter, options in subscriptions)
+        return packet(0x82, b"\0\1" + self._properties() + filters)
+
     def unsubscribe(self, filter):
         return packet(0xA2, b"\0\1" + self._properties() + field(filter))
 

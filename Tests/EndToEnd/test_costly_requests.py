@@ -264,3 +264,16 @@ def test_mqtt_properties_are_not_encoded_for_each_subscriber(one_loop, packet_li
     finally:
         for client in [publisher, *subscribers]:
             client.close()
+
+
+def test_repeated_mqtt_filters_take_little_memory(one_loop):
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(contextlib.closing(mqtt.Client(one_loop))) for _ in range(60)]
+        assert clients[0].publish("matching", b"1") == 0
+        subscribe = mqtt.Packets().subscribe_all([("#", 0)] * 1_000)
+        before = memory(one_loop, "VmHWM")
+        for client in clients:
+            client.send(subscribe)
+        for client in clients:
+            assert client.expect(0x90)[3:] == bytes(1_000)
+        assert memory(one_loop, "VmHWM") - before < 20 << 20

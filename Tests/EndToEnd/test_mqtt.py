@@ -138,6 +138,26 @@ def test_subscription_options(node, topic):
     assert (second.payload, second.retain) == (b"second", False)
 
 
+@pytest.mark.parametrize(("first", "last"), [(0, 0), (2, 1), (0, 1), (1, 0)])
+def test_a_repeated_filter_gets_a_code_each_time_and_its_last_options(node, topic, first, last):
+    writer, client = Client(node), Client(node)
+    writer.publish(topic, b"retained", 2, retain=True)
+    # The option 0x20 means "send no retained messages".
+    client.send(client.packets.subscribe_all([(topic, first | 0x20), (topic, first), (topic, last | 0x20)]))
+    assert list(client.expect(0x90)[3:]) == [first, first, last]
+    assert client.message().payload == b"retained"
+    writer.publish(topic, b"live", 2)
+    message = client.message()
+    assert (message.payload, message.qos) == (b"live", last)
+
+
+@pytest.mark.parametrize("qos", [0, 1])
+def test_a_refused_filter_is_refused_each_time(login_node, topic, qos):
+    client = Client(login_node, user="ann", password=token("ann", ["user"]))
+    client.send(client.packets.subscribe_all([("$retained", qos), (topic, qos), ("$retained", qos)]))
+    assert list(client.expect(0x90)[-3:]) == [0x80, qos, 0x80]
+
+
 def test_a_subscription_is_replaced_and_removed(node, topic):
     client = subscriber(node, topic)
     client.subscribe(topic, 1)

@@ -73,7 +73,7 @@ struct MQTTSession {
             let granted = try subscriptions.answered(reply, at: number.map { Int($0) }, &turn)
             for subscription in granted where subscription.id.group == nil {
                 systemTopics.subscribe(subscription.id.filter, subscription.options, &turn)
-                guard subscription.options.wantsRetained(isNew: subscription.isNew) else { continue }
+                guard subscription.wantsRetained else { continue }
                 try retained.append(subscription, &turn)
             }
         default: break

@@ -13,9 +13,27 @@ struct MQTTSubscriptions {
     /// A subscription that has just been granted.
     struct Granted {
         let id: ConsumerSubscription.ID
-        let options: MQTTSubscription.Options
-        var isNew = false
+        private(set) var options: MQTTSubscription.Options
+        fileprivate var isNew = false
         let usesFanOut: Bool
+        private var retainHandling: MQTTSubscription.RetainHandling
+
+        fileprivate init(id: ConsumerSubscription.ID, options: MQTTSubscription.Options, usesFanOut: Bool) {
+            self.id = id
+            self.options = options
+            self.usesFanOut = usesFanOut
+            retainHandling = options.retainHandling
+        }
+
+        /// Whether the client gets the retained messages that match the filter.
+        var wantsRetained: Bool { retainHandling == .always || (retainHandling == .ifNew && isNew) }
+
+        /// Applies the options of a repetition of the filter in the same packet. A repetition is never a new
+        /// subscription, and it does not cancel an earlier request for the retained messages.
+        fileprivate mutating func replaceOptions(with later: MQTTSubscription.Options) {
+            options = later
+            if later.retainHandling == .always { retainHandling = .always }
+        }
     }
 
     /// A client's SUBSCRIBE or UNSUBSCRIBE that is waiting for the broker's replies.
@@ -29,6 +47,8 @@ struct MQTTSubscriptions {
         var granted: [Int: Granted] = [:]
         /// The filters that the client's durable consumer handles, given as positions in the packet.
         var ofConsumer: [Int] = []
+        /// For each repetition of a filter: its position in the packet, and the position where the filter first occurs.
+        var repetitions: [(position: Int, first: Int)] = []
         var unanswered = 0
         var sentence: String?
     }
@@ -46,29 +66,45 @@ struct MQTTSubscriptions {
     /// Whether the client has a subscription that names exactly this topic and uses the broker's fan-out.
     func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
 
+    /// Starts to handle a client's SUBSCRIBE packet.
+    ///
+    /// If the packet repeats a filter, the broker gets that filter only once, with its last options. A repetition takes
+    /// only a few bytes in the packet, but a request that waits in the broker takes about 1 KB.
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
         let ids = wanted.map { MQTTSubscription.id(of: $0.text) }
         usesFanOut = usesFanOut && wanted.allSatisfy(\.options.isPlain) && ids.allSatisfy { $0?.group == nil }
         var change = Change(answer: .suback, id: id, codes: wanted.map { _ in MQTTReason.success.rawValue })
-        var added: [ConsumerSubscription] = []
+        var firstPositions: [ConsumerSubscription.ID: Int] = [:]
         for (index, options) in wanted.map(\.options).enumerated() {
             guard let id = ids[index] else {
                 change.codes[index] = MQTTReason.invalidFilter.rawValue
                 change.sentence = "a filter with wildcards may have at most \(TopicName.maximumLength) bytes"
                 continue
             }
-            change.granted[index] = Granted(id: id, options: options, usesFanOut: usesFanOut)
+            change.codes[index] = MQTTQoS(ConsumerSubscription(id, guarantee: options.qos.guarantee).guarantee).rawValue
+            if let first = firstPositions[id] {
+                change.granted[first]?.replaceOptions(with: options)
+                change.repetitions.append((index, first))
+            } else {
+                firstPositions[id] = index
+                change.granted[index] = Granted(id: id, options: options, usesFanOut: usesFanOut)
+            }
+        }
+        var added: [ConsumerSubscription] = []
+        for index in wanted.indices {
+            guard let granted = change.granted[index] else { continue }
             if usesFanOut {
-                var command = Command.Subscribe(filters: [id.filter])
+                var command = Command.Subscribe(filters: [granted.id.filter])
                 command.channel.missingTopic = .wait
                 turn.request(.subscribe(command), for: .subscribe, number: UInt32(index))
                 change.unanswered += 1
             } else {
-                let subscription = ConsumerSubscription(
-                    id, guarantee: options.qos.guarantee, skipsOwn: options.isNoLocal, options: options.stored)
-                change.codes[index] = MQTTQoS(subscription.guarantee).rawValue
+                let options = granted.options
                 change.ofConsumer.append(index)
-                added.append(subscription)
+                added.append(
+                    ConsumerSubscription(
+                        granted.id, guarantee: options.qos.guarantee, skipsOwn: options.isNoLocal,
+                        options: options.stored))
             }
         }
         start(change, .subscribe(added), &turn)
@@ -159,8 +195,12 @@ struct MQTTSubscriptions {
     }
 
     private mutating func acknowledgeIfAnswered(_ turn: inout MQTTTurn) -> [Granted] {
-        guard let done = change, done.unanswered == 0 else { return [] }
+        guard var done = change, done.unanswered == 0 else { return [] }
         change = nil
+        // If the broker has refused a filter, its repetitions get the same reason code.
+        for (position, first) in done.repetitions where done.granted[first] == nil {
+            done.codes[position] = done.codes[first]
+        }
         turn.send(turn.encoder.results(done.answer, id: done.id, codes: done.codes, sentence: done.sentence))
         return done.codes.indices.compactMap { done.granted[$0] }
     }

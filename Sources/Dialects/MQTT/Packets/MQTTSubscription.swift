@@ -19,8 +19,12 @@ package struct MQTTSubscription: Equatable {
         /// or an identifier). Only plain subscriptions can share one encoding of each message.
         var isPlain: Bool { flags & 15 == 0 && identifier == nil }
 
-        /// Whether the subscription's Retain Handling option asks for the retained messages to be sent.
-        func wantsRetained(isNew: Bool) -> Bool { flags >> 4 == 0 || (flags >> 4 == 1 && isNew) }
+        var retainHandling: RetainHandling { RetainHandling(rawValue: flags >> 4) ?? .never }
+    }
+
+    /// When the node sends the retained messages that match a subscription.
+    enum RetainHandling: UInt8 {
+        case always, ifNew, never
     }
 
     /// Checks the syntax of a filter (§4.7, §4.8.2) and of its options.
