@@ -277,3 +277,24 @@ def test_repeated_mqtt_filters_take_little_memory(one_loop):
         for client in clients:
             assert client.expect(0x90)[3:] == bytes(1_000)
         assert memory(one_loop, "VmHWM") - before < 20 << 20
+
+
+@pytest.mark.parametrize("qos", [0, 1])
+def test_the_properties_of_a_retained_message_cost_about_as_much_as_its_payload(one_loop, qos):
+    # A content type and user properties. Korean text is slow to check.
+    text = mqtt.field("한" * 20_000)
+    large = b"\x03" + text + (b"\x26" + mqtt.field("name") + text) * 8
+
+    def cost(topic, payload, properties):
+        def subscribe_repeatedly():
+            for _ in range(40):
+                with contextlib.closing(mqtt.Client(one_loop)) as subscriber:
+                    assert subscriber.subscribe(topic, qos) == qos
+                    message = subscriber.message()
+                    assert (message.payload, message.properties) == (payload, properties)
+
+        with contextlib.closing(mqtt.Client(one_loop)) as publisher:
+            assert publisher.publish(topic, payload, retain=True, properties=properties) == 0
+        return cpu_seconds(one_loop, subscribe_repeatedly)
+
+    assert cost("properties", b"x", large) < cost("payload", large, b"") * TOLERANCE

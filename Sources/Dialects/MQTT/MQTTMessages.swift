@@ -38,8 +38,8 @@ extension Command.Publish {
         var forwarded = MQTTProperties()
         for entry in packet.properties.entries {
             if case .pair(let key, let value) = entry.value {
-                let prefix = key.utf8.first == UInt8(ascii: ":") ? MQTTHeader.userPrefix : ""
-                headers.append(MessageHeader(name: prefix + key, value: Array(value.utf8)))
+                let prefix = key.first == UInt8(ascii: ":") ? MQTTHeader.userPrefix : ""
+                headers.append(MessageHeader(name: prefix + String(decoding: key, as: UTF8.self), value: value))
             } else if MQTTProperty.forwarded.contains(entry.property) {
                 forwarded.append(entry.property, entry.value)
             }
@@ -78,17 +78,20 @@ extension MQTTProperties {
         var reader = MQTTFieldReader(stored[...])
         // The properties may come from a newer version of Roost. If this node cannot parse them, it delivers the
         // message without them.
-        guard let forwarded = try? MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded) else { return }
-        for entry in forwarded.entries { append(entry.property, entry.value) }
+        let forwarded = try? MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded, hasValidText: true)
+        for entry in forwarded?.entries ?? [] { append(entry.property, entry.value) }
     }
 
     fileprivate mutating func appendUserProperties(of message: Message) {
+        // Checking text is slow, and a message from the log is encoded again for each subscriber. So skip the check if
+        // the message came from an MQTT client: its text was checked on arrival. Other clients cannot set this header.
+        let hasValidText = message.header(MQTTHeader.qos) != nil
+        func isValid(_ text: [UInt8]) -> Bool { hasValidText ? text.count <= UInt16.max : String(mqtt: text) != nil }
         for header in message.headers {
             let prefix = header.isReserved ? MQTTHeader.userPrefix.utf8 : "".utf8
-            guard header.name.utf8.starts(with: prefix),
-                let key = String(mqtt: header.name.utf8.dropFirst(prefix.count)), let value = String(mqtt: header.value)
-            else { continue }
-            append(.user, .pair(key, value))
+            guard header.name.utf8.starts(with: prefix) else { continue }
+            let key = Array(Array(header.name.utf8).dropFirst(prefix.count))
+            if isValid(key), isValid(header.value) { append(.user, .pair(key, header.value)) }
         }
     }
 }

@@ -43,6 +43,13 @@ struct MQTTFieldReader {
         return text
     }
 
+    /// Reads a string as UTF-8 bytes.
+    ///
+    /// - Parameter isKnownValid: set it to skip the slow check of the text.
+    mutating func utf8(isKnownValid: Bool) throws(MQTTFailure) -> [UInt8] {
+        if isKnownValid { try binary() } else { Array(try string().utf8) }
+    }
+
     func requireEnd() throws(MQTTFailure) {
         guard isAtEnd else { throw .malformed("the packet has \(rest.count) bytes after its last field") }
     }

@@ -14,7 +14,8 @@ struct MQTTProperties: Equatable {
         case number(UInt32)
         /// A string or binary data, of at most 65,535 bytes.
         case bytes([UInt8])
-        case pair(String, String)
+        /// The name and the value of a user property, as UTF-8. Each has at most 65,535 bytes.
+        case pair([UInt8], [UInt8])
     }
 
     private(set) var entries: [Entry] = []
@@ -26,8 +27,10 @@ struct MQTTProperties: Equatable {
     /// - Parameters:
     ///   - allowed: the properties that the packet may have, in addition to user properties.
     ///   - otherwise: the reason code to fail with if the packet has any other property.
+    ///   - hasValidText: whether a node has already checked the strings, so that they need no second check.
     init(
-        from reader: inout MQTTFieldReader, allowing allowed: [MQTTProperty], otherwise: MQTTReason = .protocolError
+        from reader: inout MQTTFieldReader, allowing allowed: [MQTTProperty], otherwise: MQTTReason = .protocolError,
+        hasValidText: Bool = false
     ) throws(MQTTFailure) {
         var fields = MQTTFieldReader(try reader.bytes(Int(try reader.varint())))
         while !fields.isAtEnd {
@@ -36,7 +39,7 @@ struct MQTTProperties: Equatable {
             }
             let id = try fields.u8()
             guard let property = MQTTProperty(rawValue: id) else { throw .malformed("there is no property \(id)") }
-            append(property, try property.read(from: &fields))
+            append(property, try property.read(from: &fields, hasValidText: hasValidText))
         }
         var seen: Set<MQTTProperty> = []
         for entry in entries where entry.property != .user {
@@ -87,8 +90,8 @@ struct MQTTProperties: Equatable {
             case (.number(let number), _): fields.varint(UInt64(number))
             case (.bytes(let bytes), _): fields.mqttField(bytes)
             case (.pair(let name, let value), _):
-                fields.mqttField(name.utf8)
-                fields.mqttField(value.utf8)
+                fields.mqttField(name)
+                fields.mqttField(value)
             }
         }
         return fields.bytes
@@ -155,15 +158,17 @@ enum MQTTProperty: UInt8 {
         }
     }
 
-    fileprivate func read(from reader: inout MQTTFieldReader) throws(MQTTFailure) -> MQTTProperties.Value {
+    fileprivate func read(
+        from reader: inout MQTTFieldReader, hasValidText: Bool
+    ) throws(MQTTFailure) -> MQTTProperties.Value {
         switch format {
         case .flag: .number(try reader.integer(width: 1))
         case .twoBytes: .number(try reader.integer(width: 2))
         case .fourBytes: .number(try reader.integer(width: 4))
         case .varint: .number(try reader.varint())
-        case .string: .bytes(Array(try reader.string().utf8))
+        case .string: .bytes(try reader.utf8(isKnownValid: hasValidText))
         case .binary: .bytes(try reader.binary())
-        case .pair: .pair(try reader.string(), try reader.string())
+        case .pair: .pair(try reader.utf8(isKnownValid: hasValidText), try reader.utf8(isKnownValid: hasValidText))
         }
     }
 
