@@ -63,6 +63,10 @@ package protocol Dialect: AnyObject {
     /// that follow CONNECT, until the client's session is open. Default: false.
     var hasBufferedInput: Bool { get }
 
+    /// The size in bytes of a buffered message whose end has not arrived yet. Default: 0, for handlers that receive
+    /// only whole messages.
+    var unfinishedInputBytes: Int { get }
+
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
     /// limit, the node reads from that client more slowly. `nil` means no limit.
     var requestsPerSecond: Int? { get }
@@ -127,6 +131,8 @@ extension Dialect {
     package var heldBytes: Int { 0 }
 
     package var hasBufferedInput: Bool { false }
+
+    package var unfinishedInputBytes: Int { 0 }
 
     package var explainsRefusals: Bool { false }
 

@@ -51,7 +51,9 @@ def assert_survives(node, attack):
         eventually("the node has closed connections", lambda: closed(node, "memory") >= 20)
         # Resident memory includes the program's code, and free parts of the heap.
         eventually("the node has freed their memory", lambda: memory(node, "VmRSS") < MEMORY + 64 * MEBIBYTE)
-    assert "closes the connections that use the most memory" in node.log.read_text()
+        # The event loops can close connections before the memory guard does.
+        warning = "closes the connections that use the most memory"
+        eventually("the memory guard has acted", lambda: warning in node.log.read_text())
 
 
 @pytest.mark.parametrize("attack", [unfinished_message, unfinished_request, pusher_channels])

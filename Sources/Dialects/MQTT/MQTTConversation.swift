@@ -57,6 +57,9 @@ package final class MQTTConversation: Dialect {
 
     package var hasBufferedInput: Bool { decoder.backlog > 0 }
 
+    /// While packets must wait, the buffer can hold complete ones. They do not count, and reading soon pauses anyway.
+    package var unfinishedInputBytes: Int { acceptsPackets ? decoder.backlog : 0 }
+
     /// MQTT checks authentication itself, so the gate lets everything pass. A client cannot skip the check, because its
     /// first packet must be CONNECT.
     package var authenticationGate: AuthenticationGate? { .open }

@@ -75,6 +75,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override var heldBytes: Int { super.heldBytes + input.heldBytes }
 
+    /// The memory held by a message whose end has not arrived yet, in bytes.
+    var unfinishedInputBytes: Int { dialect.unfinishedInputBytes }
+
     // MARK: Input
 
     /// Decodes and processes input, but stops early if that takes too long. Returns the number of bytes processed.
@@ -82,6 +85,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
+        defer { loop.checkMemory(afterReadingFrom: self) }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
             // Stop reading, because earlier input is still waiting. Reading was left on until now because often no more
@@ -117,6 +121,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .decode(let bytes):
             let count = bytes.withUnsafeReadableBytes { decode($0) }
             input.markDecoded(count)
+            loop.checkMemory(afterReadingFrom: self)
         case nil: break
         }
         if transport == nil, stage != .closed, !hasPostponedWork { endNextSession() }

@@ -24,8 +24,8 @@ package final class FrontLoop {
     let port: FrontPort
     var counters = FrontCounters()
     let encoder: MessageEncoder
-    /// Watches the node's memory while this loop writes to its clients; nil if the node has no memory limit.
-    var outputGuard: OutputGuard?
+    /// Watches the node's memory while this loop reads and writes; nil if the node has no memory limit.
+    var bufferGuard: BufferGuard?
     var hub = Hub()
     private(set) var sessions = SessionTable()
     /// The batches of frames that are waiting to be sent. All connections on a subscriber list share one batch.
@@ -69,7 +69,7 @@ package final class FrontLoop {
     private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
     /// The earliest time at which the loop may log another warning that `groupInbox` is full.
     private var nextGroupInboxWarning = MonotonicTime.zero
-    private var nextOutputWarning = MonotonicTime.zero
+    private var nextBufferWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -99,7 +99,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
-        outputGuard = settings.memoryLimit.map { OutputGuard(limit: $0, heapInUse: MemoryGuard.heapInUse) }
+        bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: MemoryGuard.heapInUse) }
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
@@ -560,14 +560,14 @@ package final class FrontLoop {
             metadata: ["loop": "\(index)"])
     }
 
-    /// Logs a warning that the event loop is closing connections because of its ``OutputGuard``. The warning appears at
+    /// Logs a warning that the event loop is closing connections because of its ``BufferGuard``. The warning appears at
     /// most once a minute.
-    func warnAboutUnsentOutput() {
+    func warnAboutLargeBuffers() {
         let now = settings.clock().monotonic
-        guard now >= nextOutputWarning else { return }
-        nextOutputWarning = now + .seconds(60)
+        guard now >= nextBufferWarning else { return }
+        nextBufferWarning = now + .seconds(60)
         logger.warning(
-            "the node is far above limits.memory-bytes: it closes connections that cannot send their output",
+            "the node is far above limits.memory-bytes: it closes connections with much buffered input or output",
             metadata: ["loop": "\(index)"])
     }
 

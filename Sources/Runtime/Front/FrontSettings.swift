@@ -15,7 +15,7 @@ package struct FrontSettings: Sendable {
     package var requestsPerSecond: Int?
     /// How many HTTP requests are accepted in a burst. The default, nil, means one second's worth of requests.
     package var requestBurst: Int?
-    /// The memory limit of the process in bytes: see ``OutputGuard``. Default nil, which means no limit.
+    /// The memory limit of the process in bytes: see ``BufferGuard``. Default nil, which means no limit.
     package var memoryLimit: Int?
     /// When the node is drained, it moves its clients to other nodes gradually over this period. The operator can
     /// specify a different period. Default 5 s.

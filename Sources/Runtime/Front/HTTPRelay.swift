@@ -159,6 +159,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             held.discardReadBytes()
             held.writeBuffer(&bytes)
             advance()
+            if case .relaying = stage, framing.isInsideRequest {
+                front.confined?.checkMemory(afterReadingFrom: context.channel, holding: heldBytes)
+            }
         case .upgradeWaiting: held.writeBuffer(&bytes)
         case .refused, .finishing, .over: break
         }

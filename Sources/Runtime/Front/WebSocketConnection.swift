@@ -38,6 +38,8 @@ final class WebSocketConnection: DuplexConnection {
         super.heldBytes + assembler.bufferedByteCount + (assembler.isInflating ? 48 << 10 : 0)
     }
 
+    override var unfinishedInputBytes: Int { super.unfinishedInputBytes + assembler.bufferedByteCount }
+
     // MARK: From the client
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {

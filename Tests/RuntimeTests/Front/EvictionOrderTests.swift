@@ -54,14 +54,14 @@ struct EvictionOrderTests {
 
     @Test("notices an emergency while it writes, until the memory shrinks or a second has passed")
     func emergenciesWhileWriting() {
-        var outputGuard = OutputGuard(limit: 3_200)
-        let step = OutputGuard.measuringInterval
+        var bufferGuard = BufferGuard(limit: 3_200)
+        let step = BufferGuard.measuringInterval
         let writes: [(bytes: Int, second: Int, used: Int)] = [
             (step, 0, 3_500), (1, 0, 3_700), (step, 0, 3_700), (1, 0, 3_700), (step, 2, 3_700), (step, 2, 3_900),
             (step, 2, 3_500),
         ]
         let answers = writes.map { write in
-            outputGuard.isInEmergency(afterWriting: write.bytes, at: .zero + .seconds(write.second)) { write.used }
+            bufferGuard.isInEmergency(afterBuffering: write.bytes, at: .zero + .seconds(write.second)) { write.used }
         }
         #expect(answers == [false, false, true, true, false, true, false])
     }

@@ -61,6 +61,22 @@ struct MemoryGuardTests {
         }
     }
 
+    @Test("is not needed to close a connection that adds to a large unfinished message in an emergency")
+    func unfinishedInput() async throws {
+        var settings = FrontSettings()
+        settings.memoryLimit = 1
+        try await FrontFixture.run(settings: settings) { fixture in
+            let small = try await connect(to: fixture, holding: 1_000)
+            // The loop measures the memory after 1 MiB of input, so one message may not be enough.
+            var survivors: [BlockingSocket] = []
+            for _ in 0..<2 {
+                if let large = try? await connect(to: fixture, holding: 900_000) { survivors.append(large) }
+            }
+            #expect(survivors.count < 2)
+            try await onThread { try Self.ping(small) }
+        }
+    }
+
     private func startGuard(of fixture: FrontFixture, measuring memory: FakeMemory) -> MemoryGuard {
         MemoryGuard(
             limit: Self.limit, ports: fixture.front.ports,

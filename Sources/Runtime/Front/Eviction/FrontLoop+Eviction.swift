@@ -90,23 +90,47 @@ extension FrontLoop {
         if rest.isEmpty { done() } else { pause.then { [rest] in self.evict(rest, then: done) } }
     }
 
-    /// Closes a client's connection if the node is short of memory (see ``OutputGuard``) and much of the client's
+    /// Closes a client's connection if the node is short of memory (see ``BufferGuard``) and much of the client's
     /// output is unsent. The client is not told why, because its socket is full. Call this after writing to the
     /// client's channel.
     ///
     /// - Parameter isShared: whether other connections hold the same bytes. If so, closing this one would free nothing.
     func checkMemory(afterWriting byteCount: Int, isShared: Bool, to client: ClientConnection) {
-        let isInEmergency = outputGuard?.isInEmergency(afterWriting: byteCount, at: settings.clock().monotonic) {
-            Int(clamping: ProcessUsage.memory)
-        }
-        guard isInEmergency == true, !isShared, let transport = client.transport,
+        guard isInEmergency(afterBuffering: byteCount), !isShared, let transport = client.transport,
             case .channel(let context) = transport,
             transport.bufferedBytes >= EvictionOrder.largeBytes
         else { return }
         counters[.evicted] += 1
-        warnAboutUnsentOutput()
+        warnAboutLargeBuffers()
         client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         closeAtOnce(context.channel)
+    }
+
+    /// Closes a client's connection if the node is short of memory (see ``BufferGuard``) and the connection holds a
+    /// large unfinished message. Call this after decoding the client's input.
+    func checkMemory(afterReadingFrom client: DuplexConnection) {
+        guard client.transport != nil, mustRefuseInput(holding: client.unfinishedInputBytes) else { return }
+        evict(client)
+    }
+
+    /// Like ``checkMemory(afterReadingFrom:)``, for an HTTP connection that holds `byteCount` bytes of requests.
+    func checkMemory(afterReadingFrom channel: any Channel, holding byteCount: Int) {
+        if channel.isActive, mustRefuseInput(holding: byteCount) { evict(channel) }
+    }
+
+    private func mustRefuseInput(holding byteCount: Int) -> Bool {
+        // Count a full read, even if fewer bytes have arrived. Compressed input can grow to many times its size.
+        guard byteCount >= EvictionOrder.largeBytes, isInEmergency(afterBuffering: TransientReceiveAllocator.most)
+        else { return false }
+        warnAboutLargeBuffers()
+        return true
+    }
+
+    private func isInEmergency(afterBuffering byteCount: Int) -> Bool {
+        let isReached = bufferGuard?.isInEmergency(afterBuffering: byteCount, at: settings.clock().monotonic) {
+            Int(clamping: ProcessUsage.memory)
+        }
+        return isReached == true
     }
 
     /// Discards the replies that an HTTP call has collected, and closes its session. If the client is still connected,

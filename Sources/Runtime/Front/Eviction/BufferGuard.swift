@@ -1,12 +1,15 @@
 import Model
 
-/// Watches the node's memory while an event loop writes to its clients.
+/// Watches the node's memory while an event loop fills the buffers of its connections.
 ///
 /// Some connections need their own copy of a message, for example because they use TLS. The loop makes all these copies
 /// in one go, and could run out of memory before the ``MemoryGuard`` reacts. To prevent this, the loop checks the
 /// memory use as it writes. In a ``MemoryEmergency``, the loop closes the connections that cannot send their output.
-package struct OutputGuard {
-    /// The loop measures the memory each time it has written this many bytes to its clients: 1 MiB.
+///
+/// Input can fill the memory just as fast, if many clients send the start of a large message. So the loop also checks
+/// the memory use as it reads. In an emergency, it closes the connections that add to a large unfinished message.
+package struct BufferGuard {
+    /// The loop measures the memory each time it has buffered this many bytes: 1 MiB.
     package static let measuringInterval = 1 << 20
     /// How long a ``MemoryEmergency`` lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to
     /// act.
@@ -32,11 +35,11 @@ package struct OutputGuard {
     }
 
     /// Returns whether the node is in a ``MemoryEmergency``. To save work, it measures memory use again only after the
-    /// event loop has written enough bytes.
+    /// event loop has buffered enough bytes.
     ///
     /// - Parameter measure: returns the resident memory of the process in bytes.
     package mutating func isInEmergency(
-        afterWriting byteCount: Int, at now: @autoclosure () -> MonotonicTime, measure: () -> Int
+        afterBuffering byteCount: Int, at now: @autoclosure () -> MonotonicTime, measure: () -> Int
     ) -> Bool {
         unmeasuredBytes += byteCount
         if unmeasuredBytes >= Self.measuringInterval {
