@@ -2,9 +2,12 @@
 
 import http.client
 import json
+import select
 import signal
+import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -36,6 +39,28 @@ def test_wrong_logins_do_not_block_a_correct_login_from_another_address(login_no
     for status, delay, answer in answers:
         if status == 429:
             assert delay >= 1 and answer["error"]["code"] == "RATE_LIMIT_EXCEEDED" and "try again in" in answer["error"]["message"]
+
+
+def test_wrong_logins_from_many_addresses_do_not_block_a_correct_login(tmp_path):
+    with Cluster(1, *login_flags(tmp_path, "ann"), token=token("root", ["admin"])) as cluster, ExitStack() as stack:
+        node = cluster[0]
+        host, port = node.front.split(":")
+        # Each of 30 addresses sends 4 logins, which is below the limits for one address.
+        clients = [
+            http.client.HTTPConnection(host, int(port), timeout=LIMIT, source_address=(f"127.0.1.{1 + number % 30}", 0))
+            for number in range(120)
+        ]
+        for client in clients:
+            stack.enter_context(closing(client)).connect()
+        for client in clients:
+            client.request("POST", "/api/v1/auth/login", json.dumps({"username": "ann", "password": "wrong"}))
+
+        def queue_has_overflowed():
+            answered, _, _ = select.select([client.sock for client in clients], [], [], 0)
+            return any(each.recv(12, socket.MSG_PEEK) == b"HTTP/1.1 429" for each in answered)
+
+        eventually("the queue of logins is full", queue_has_overflowed)
+        assert login(node, "127.0.0.3", PASSWORD)[0] == 200
 
 
 def test_a_login_succeeds_after_the_wait(login_node):

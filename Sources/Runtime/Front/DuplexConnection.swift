@@ -2,6 +2,7 @@ import Broker
 import Dialects
 import Model
 import NIOCore
+import Synchronization
 import WebSocket
 
 /// A connection on which both sides send messages, over WebSocket or plain TCP. The protocol adapter (`Dialect`)
@@ -26,6 +27,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         }
     }
 
+    /// Tells the thread that checks passwords whether the client has left.
+    private final class PendingLogin: Sendable {
+        let isAbandoned = Atomic(false)
+    }
+
     /// The protocol adapter as a ``TranslatingDialect``; nil if it is not one. Calling the adapter through this
     /// interface is faster, because the results are not wrapped in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
@@ -41,6 +47,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private var dueTimer: DueTimer?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
+    private var pendingLogin: PendingLogin?
     /// How long the node pauses decoding a client's input after many messages that give the broker no work, such as
     /// pings (``NoOpMessages``).
     private static let restTime = TimeAmount.milliseconds(2)
@@ -59,6 +66,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         dueTimer?.cancel()
         if !loop.isStopping { submitFinalRequests() }
         guard !input.hasPostponedRequests else { return scheduleTurn() }
+        pendingLogin?.isAbandoned.store(true, ordering: .relaxed)
         super.disconnected()
         branches = nil
     }
@@ -519,8 +527,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         guard let connection, let logins = loop.logins, !loop.authentication.ignoresTokens else {
             return authenticate(with: .success(""), reference)
         }
+        let login = PendingLogin()
+        pendingLogin = login
         Task { [port = loop.port, address] in
-            let result = await logins.result(name: user, password: password, from: address)
+            let result = await logins.result(
+                name: user, password: password, from: address,
+                isAbandoned: { login.isAbandoned.load(ordering: .relaxed) })
             port.run { ($0.client(connection) as? DuplexConnection)?.authenticate(with: result, reference) }
         }
     }
@@ -535,6 +547,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     private func authenticate(with result: Result<String, Refusal>, _ reference: RequestReference) {
+        pendingLogin = nil
         switch result {
         case .success(let token):
             loginToken = token

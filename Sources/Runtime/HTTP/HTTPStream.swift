@@ -69,6 +69,8 @@ final class HTTPStream: Channel, ChannelCore {
     var isActive: Bool { isOpen.load(ordering: .relaxed) }
     var isWritable: Bool { parent?.isWritable ?? false }
     var _channelCore: any ChannelCore { self }
+    /// Whether the client has left: the connection is closed, or has been half-closed for `halfClosedLimit`.
+    var isAbandoned: Bool { !isActive || isLimitReached.load(ordering: .relaxed) }
 
     // MARK: From the connection
 
@@ -88,7 +90,7 @@ final class HTTPStream: Channel, ChannelCore {
     func serve(_ call: StreamedCall) {
         let isOpen = self.call.withLock { current in
             current = call
-            return isActive && !isLimitReached.load(ordering: .relaxed)
+            return !isAbandoned
         }
         if !isOpen { call.close() }
     }

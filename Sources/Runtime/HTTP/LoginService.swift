@@ -6,14 +6,9 @@ import Synchronization
 /// Checks passwords. Each check needs 32 MiB of memory and a noticeable fraction of a second, so the checks run one at
 /// a time on a dedicated thread.
 ///
-/// The number of waiting logins is bounded, in total and for each address. An address that sends wrong passwords must
-/// wait between attempts (``LoginThrottle``).
+/// Logins wait for their check in a ``LoginQueue``. An address that sends wrong passwords must also wait between
+/// attempts (``LoginThrottle``).
 final class LoginService: Sendable {
-    /// The maximum number of waiting logins.
-    static let maximumWaiting = 64
-    /// The maximum number of waiting logins from one address.
-    static let maximumWaitingOfAddress = 8
-
     /// Why a login failed.
     enum Failure: Error {
         case refused(Refusal)
@@ -21,11 +16,30 @@ final class LoginService: Sendable {
         case tooMany(String, retryAfter: Duration)
     }
 
+    /// A login that waits for its password check.
+    private struct Login: Sendable {
+        let name: String
+        let password: String
+        let address: NetworkAddress?
+        let isAbandoned: @Sendable () -> Bool
+        let continuation: CheckedContinuation<Result<UserFile.User, Failure>, Never>
+
+        func fail(_ failure: Failure) { continuation.resume(returning: .failure(failure)) }
+    }
+
     private struct State {
         var throttle: LoginThrottle
-        var waiting = 0
-        var waitingOf: [NetworkAddress?: Int] = [:]
+        var logins: LoginQueue<Login>
+        /// Whether the thread is working through `logins`.
+        var isChecking = false
+
+        mutating func dropAbandonedLogins() {
+            for login in logins.removeAbandoned(where: { $0.isAbandoned() }) { login.fail(LoginService.busy) }
+        }
     }
+
+    private static let wrong = Failure.refused(.authenticationFailed("user or password is wrong"))
+    private static let busy = Failure.tooMany("too many logins are in progress on this node", retryAfter: .seconds(5))
 
     private let inUse: InUse<Authentication>
     private let queue = DispatchQueue(label: "roost.login")
@@ -36,41 +50,44 @@ final class LoginService: Sendable {
     init(authentication: InUse<Authentication>, clock: @escaping @Sendable () -> Now) {
         inUse = authentication
         self.clock = clock
-        state = Mutex(State(throttle: LoginThrottle(at: clock().monotonic)))
+        let now = clock().monotonic
+        state = Mutex(State(throttle: LoginThrottle(at: now), logins: LoginQueue(at: now)))
     }
 
     /// Checks a password and creates a token for the user.
     ///
-    /// - Parameter address: the client's address; nil if unknown.
+    /// - Parameters:
+    ///   - address: the client's address; nil if unknown.
+    ///   - isAbandoned: tells whether the client has left. If it has, the password is not checked. Any thread can call
+    ///     this function.
     func token(
-        name: String, password: String, from address: NetworkAddress?
+        name: String, password: String, from address: NetworkAddress?, isAbandoned: @escaping @Sendable () -> Bool
     ) async throws(Failure) -> (token: String, expiry: WallTime) {
-        let wrong = Failure.refused(.authenticationFailed("user or password is wrong"))
         // Refuse an invalid name early, because no user can have it. Otherwise, the login throttle would store names of
         // any length.
-        guard UserFile.isValid(name: name) else { throw wrong }
-        let address = address?.subscriber
-        try admitAttempt(name, address, at: clock().monotonic)
-        let authentication = inUse.value
-        let user = await withCheckedContinuation { continuation in
-            queue.async {
-                continuation.resume(returning: authentication.users.authenticate(name: name, password: password))
-            }
+        guard UserFile.isValid(name: name) else { throw Self.wrong }
+        let outcome: Result<UserFile.User, Failure> = await withCheckedContinuation { continuation in
+            enqueue(
+                Login(
+                    name: name, password: password, address: address?.subscriber, isAbandoned: isAbandoned,
+                    continuation: continuation))
         }
-        endAttempt(name, address, succeeded: user != nil, at: clock().monotonic)
-        guard let user else { throw wrong }
+        let user = try outcome.get()
         do throws(Refusal) {
-            return try Self.token(for: user, authentication, at: clock().wall, renewableUntil: nil)
+            return try Self.token(for: user, inUse.value, at: clock().wall, renewableUntil: nil)
         } catch {
             throw .refused(error)
         }
     }
 
-    /// Like ``token(name:password:from:)``, but the error for a throttled login has no retry delay. Use it for
-    /// protocols that cannot tell a client when to retry.
-    func result(name: String, password: String, from address: NetworkAddress?) async -> Result<String, Refusal> {
+    /// Like ``token(name:password:from:isAbandoned:)``, but the error for a throttled login has no retry delay. Use it
+    /// for protocols that cannot tell a client when to retry.
+    func result(
+        name: String, password: String, from address: NetworkAddress?, isAbandoned: @escaping @Sendable () -> Bool
+    ) async -> Result<String, Refusal> {
         do throws(Failure) {
-            return .success(try await token(name: name, password: password, from: address).token)
+            let login = try await token(name: name, password: password, from: address, isAbandoned: isAbandoned)
+            return .success(login.token)
         } catch {
             switch error {
             case .refused(let refusal): return .failure(refusal)
@@ -108,36 +125,51 @@ final class LoginService: Sendable {
         return (minter.token(for: principal, at: now, renewal: renewal), expiry)
     }
 
-    /// Counts a login as in progress. Throws if too many logins are already in progress, or if the client's address has
-    /// recently sent too many wrong passwords.
-    private func admitAttempt(_ name: String, _ address: NetworkAddress?, at now: MonotonicTime) throws(Failure) {
-        let failure: Failure? = state.withLock { state in
-            guard state.waitingOf[address, default: 0] < Self.maximumWaitingOfAddress else {
-                return .tooMany("too many logins from your address are in progress", retryAfter: .seconds(1))
+    /// Queues a login. Refuses it if its address has too many logins in progress, or has recently sent too many wrong
+    /// passwords.
+    private func enqueue(_ login: Login) {
+        let now = clock().monotonic
+        let mustStart: Bool = state.withLock { state in
+            state.dropAbandonedLogins()
+            guard state.logins.hasRoom(for: login.address) else {
+                login.fail(.tooMany("too many logins from your address are in progress", retryAfter: .seconds(1)))
+                return false
             }
-            guard state.waiting < Self.maximumWaiting else {
-                return .tooMany("too many logins are in progress on this node", retryAfter: .seconds(5))
+            if let delay = state.throttle.admitAttempt(user: login.name, from: login.address, at: now) {
+                login.fail(.tooMany("too many wrong passwords came from your address", retryAfter: delay))
+                return false
             }
-            if let delay = state.throttle.admitAttempt(user: name, from: address, at: now) {
-                return .tooMany("too many wrong passwords came from your address", retryAfter: delay)
-            }
-            state.waiting += 1
-            state.waitingOf[address, default: 0] += 1
-            return nil
+            let displaced = state.logins.enqueue(login, from: login.address, at: now)
+            displaced?.fail(Self.busy)
+            return !exchange(&state.isChecking, with: true)
         }
-        if let failure { throw failure }
+        guard mustStart else { return }
+        queue.async {
+            while let next = self.nextLogin() { self.check(next) }
+        }
     }
 
-    private func endAttempt(_ name: String, _ address: NetworkAddress?, succeeded: Bool, at now: MonotonicTime) {
+    private func nextLogin() -> Login? {
         state.withLock { state in
-            state.waiting -= 1
-            let remaining = state.waitingOf[address, default: 1] - 1
-            state.waitingOf[address] = remaining > 0 ? remaining : nil
-            if succeeded {
-                state.throttle.recordSuccess(user: name, from: address)
+            state.dropAbandonedLogins()
+            let login = state.logins.next()
+            state.isChecking = login != nil
+            return login
+        }
+    }
+
+    private func check(_ login: Login) {
+        let user = inUse.value.users.authenticate(name: login.name, password: login.password)
+        let now = clock().monotonic
+        state.withLock { state in
+            state.logins.finish(from: login.address, failed: user == nil)
+            if user == nil {
+                state.throttle.recordFailure(user: login.name, from: login.address, at: now)
             } else {
-                state.throttle.recordFailure(user: name, from: address, at: now)
+                state.throttle.recordSuccess(user: login.name, from: login.address)
             }
         }
+        guard let user else { return login.fail(Self.wrong) }
+        login.continuation.resume(returning: .success(user))
     }
 }

@@ -130,8 +130,10 @@ struct RESTEndpoint: Sendable {
         guard let name = try RequestReading.string(body, "username"),
             let password = try RequestReading.string(body, "password")
         else { throw Refusal.invalidMessage("\"username\" and \"password\" are required") }
+        let stream = context.channel as? HTTPStream
         do throws(LoginService.Failure) {
-            let (token, expiry) = try await logins.token(name: name, password: password, from: context.address)
+            let (token, expiry) = try await logins.token(
+                name: name, password: password, from: context.address, isAbandoned: { stream?.isAbandoned ?? false })
             return success(token, until: expiry)
         } catch {
             switch error {
