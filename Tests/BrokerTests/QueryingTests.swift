@@ -270,6 +270,48 @@ struct QueryingTests {
         }
     }
 
+    /// Returns a query that reads `table` and has a little more than `bytes` bytes.
+    private func query(from table: String, bytes: Int) -> Command {
+        query("SELECT a FROM \(table)" + String(repeating: " ", count: bytes))
+    }
+
+    @Test("shares the time for parsing between all connections, and lets users take turns")
+    func manyConnections() {
+        for name in ["first", "second"] { bench.create(name) }
+        let clients = (0..<10).map { bench.open(UInt32($0)) }
+        let bob = bench.open(10, Principal(user: "bob", roles: ["user"]))
+        // Each of these statements is charged a little more than 100 ms.
+        for client in clients { bench.send(query(from: "first", bytes: 50_000), from: client) }
+        bench.send(query(from: "second", bytes: 50_000), from: bob)
+        #expect(bench.queries.count == 1)
+        bench.close(clients[1])
+        for count in 2...10 {
+            bench.wait(.milliseconds(101))
+            #expect(bench.queries.count == count)
+        }
+        #expect(bench.queries.firstIndex { $0.task.user == "bob" } == 2)
+    }
+
+    @Test("pauses after short statements from many connections")
+    func shortStatementsOfManyConnections() {
+        bench.create("orders")
+        // The loop parses 16 KiB at once, and one more statement.
+        for index in 0..<20 { bench.send(query(from: "orders", bytes: 2_000), from: bench.open(UInt32(index))) }
+        #expect(bench.queries.count == 9)
+        for count in [18, 20] {
+            bench.wait(.milliseconds(40))
+            #expect(bench.queries.count == count)
+        }
+    }
+
+    @Test("does not make a short statement wait for the long statements of other connections")
+    func shortAfterLong() {
+        bench.create("orders")
+        for index in 0..<3 { bench.send(query(from: "orders", bytes: 50_000), from: bench.open(UInt32(index))) }
+        bench.send(query("SELECT a FROM orders"), from: bench.open(3))
+        #expect(bench.queries.map(\.task.query.sql.utf8.count) == [50_020, 20])
+    }
+
     @Test("pauses a connection after many short statements as after a long one")
     func manyShortStatements() {
         let client = bench.open(0)

@@ -199,6 +199,7 @@ struct SQLStatementTests {
             ("SELECT '" + String(repeating: "a", count: 70_000) + "'", "at most 65536"),
             ("SELECT 1 FROM t" + (1...64).map { ", t\($0)" }.joined(), "more than 64 tables"),
             ("SELECT " + String(repeating: "a.", count: 200) + "a", "more than 100 levels"),
+            ("SELECT " + String(repeating: "_meta.*, ", count: 65) + "a FROM t", "_meta.* more than 64 times"),
             ("SELECT tags[i] FROM t", "in \"tags[i]\" the index must be a number, counted from 0"),
             ("SELECT (tags)[1] FROM t", "the index [1] must follow the name of a field"),
             ("SELECT 1 FROM dbstat()", "dbstat() cannot be used as a table"),

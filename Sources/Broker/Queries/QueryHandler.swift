@@ -6,6 +6,9 @@ final class QueryHandler {
     private let context: ShardContext
     private let authorizer: Authorizer
     private var queries: RunningQueries
+    private var parsing: [ParsingQueue.Length: ParsingQueue] = [
+        .short: ParsingQueue(.short), .long: ParsingQueue(.long),
+    ]
 
     init(context: ShardContext, authorizer: Authorizer) {
         self.context = context
@@ -24,9 +27,36 @@ final class QueryHandler {
 
     /// Starts as many of a session's queued queries as are allowed to run now.
     private func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        while let next = queries.next(for: context.sessions[sessionIndex].connection) {
-            runQuery(next.query, next.reference, sessionIndex, &turn)
-            queries.pause(context.sessions[sessionIndex].connection, afterParsing: next.query.sql, &turn)
+        let connection = context.sessions[sessionIndex].connection
+        while let query = queries.peek(for: connection) {
+            if let length = query.lengthToParse, !parsing[existing: length].isFree(at: turn.now.monotonic) {
+                let sender = ParsingQueue.Sender(
+                    user: context.sessions[sessionIndex].principal.user, address: context.sessions[sessionIndex].address
+                )
+                return parsing[existing: length].enqueue(connection, of: sender, &turn)
+            }
+            runNextQuery(sessionIndex, &turn)
+        }
+    }
+
+    /// Starts a session's next query, and charges both the connection and the event loop for parsing it.
+    private func runNextQuery(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = context.sessions[sessionIndex].connection
+        guard let next = queries.next(for: connection) else { return }
+        if let length = next.query.lengthToParse {
+            parsing[existing: length].charge(bytes: next.query.sql.utf8.count, at: turn.now.monotonic)
+        }
+        runQuery(next.query, next.reference, sessionIndex, &turn)
+        queries.pause(connection, afterParsing: next.query.sql, &turn)
+    }
+
+    /// Starts the queries that waited because the event loop had parsed a lot of SQL.
+    func parsingIsDue(_ length: ParsingQueue.Length, _ turn: inout Turn) {
+        while let connection = parsing[existing: length].next(&turn) {
+            guard let sessionIndex = context.sessions.index(of: connection) else { continue }
+            // The client may have cancelled the query that waited. Its next query can belong in the other queue.
+            if queries.peek(for: connection)?.lengthToParse == length { runNextQuery(sessionIndex, &turn) }
+            runQueries(sessionIndex, &turn)
         }
     }
 
@@ -171,6 +201,8 @@ final class QueryHandler {
             count += 1
         }
         turn.answer(.queriesCancelled(count), connection, reference)
+        // A short query may have been waiting behind a long one that is now cancelled.
+        if count > 0 { runQueries(sessionIndex, &turn) }
     }
 
     /// Handles one chunk of a running query's result.
@@ -204,7 +236,19 @@ final class QueryHandler {
     func drained(_ connection: ConnectionID, _ turn: inout Turn) { queries.drained(connection, &turn) }
 
     /// Cancels the queries of a closed connection.
-    func closed(_ connection: ConnectionID, _ turn: inout Turn) { queries.closed(connection, &turn) }
+    func closed(_ connection: ConnectionID, _ turn: inout Turn) {
+        parsing[existing: .short].remove(connection)
+        parsing[existing: .long].remove(connection)
+        queries.closed(connection, &turn)
+    }
+}
+
+extension Query {
+    /// The length of the statement. Nil if it needs no parsing, because it is already parsed or is too long.
+    fileprivate var lengthToParse: ParsingQueue.Length? {
+        guard statement == nil, sql.utf8.count <= SQLStatement.limit else { return nil }
+        return ParsingQueue.Length(bytes: sql.utf8.count)
+    }
 }
 
 extension Principal {

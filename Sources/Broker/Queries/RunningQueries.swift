@@ -16,8 +16,6 @@ package struct RunningQueries {
 
     /// How many bytes of SQL a connection can have parsed at once without a pause.
     private static let burstBytes = 2_048
-    /// The time that a connection is charged for each byte of SQL. It is several times what parsing usually takes.
-    private static let parsingTimePerByte: Duration = .microseconds(2)
 
     /// A waiting query.
     package typealias Waiting = (reference: RequestReference, query: Query)
@@ -55,11 +53,17 @@ package struct RunningQueries {
         clients[connection, default: Client()].waiting.append((reference, query))
     }
 
+    /// Returns the next query of a connection if it can run now. The query stays in the queue.
+    func peek(for connection: ConnectionID) -> Query? {
+        guard let client = clients[connection], client.running.count < settings.queries.perConnection,
+            !pausedConnections.contains(connection)
+        else { return nil }
+        return client.waiting.first?.query
+    }
+
     /// Removes and returns the next query of a connection if it can run now.
     package mutating func next(for connection: ConnectionID) -> Waiting? {
-        guard let client = clients[connection], client.running.count < settings.queries.perConnection,
-            !client.waiting.isEmpty, !pausedConnections.contains(connection)
-        else { return nil }
+        guard peek(for: connection) != nil else { return nil }
         defer { forgetIdle(connection) }
         return clients[existing: connection].waiting.removeFirst()
     }
@@ -71,9 +75,9 @@ package struct RunningQueries {
         let size = sql.utf8.count
         guard size <= SQLStatement.limit else { return }
         let now = turn.now.monotonic
-        let end = max(parsingEnds[connection] ?? now, now) + Self.parsingTimePerByte * size
+        let end = max(parsingEnds[connection] ?? now, now) + ParsingQueue.timePerByte * size
         parsingEnds[connection] = end
-        guard end > now + Self.parsingTimePerByte * Self.burstBytes else { return }
+        guard end > now + ParsingQueue.timePerByte * Self.burstBytes else { return }
         pausedConnections.insert(connection)
         turn.schedule(.queuedQueries(connection), at: end)
     }

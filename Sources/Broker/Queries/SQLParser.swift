@@ -72,6 +72,7 @@ struct SQLParser {
     /// Where the column list of the outermost `SELECT` ends.
     private(set) var columnsEnd: Int?
     private var selectCount = 0
+    private var metadataCount = 0
     private var dropsRepeats = false
 
     init(_ tokens: [SQLToken], length: Int) {
@@ -182,7 +183,7 @@ struct SQLParser {
                 index += 2
                 endsOperand = true
                 if parts.last?.isSameSQLName(as: "_meta") == true {
-                    mentionMetadata(parts, range.lowerBound..<next.range.upperBound)
+                    try mentionMetadata(parts, range.lowerBound..<next.range.upperBound)
                 } else {
                     hasStar = true
                 }
@@ -222,7 +223,11 @@ struct SQLParser {
     }
 
     /// Replaces `_meta.*` with all metadata fields of a message. Lenses, an SQL tool for Kafka, does the same.
-    private mutating func mentionMetadata(_ parts: [String], _ range: Range<Int>) {
+    private mutating func mentionMetadata(_ parts: [String], _ range: Range<Int>) throws(SQLError) {
+        metadataCount += 1
+        guard metadataCount <= SQLStatement.metadataLimit else {
+            throw SQLError(sentence: "the query uses _meta.* more than \(SQLStatement.metadataLimit) times")
+        }
         for (number, name) in Self.metadata.enumerated() {
             mentions.append(
                 Mention(

@@ -62,6 +62,9 @@ package struct SQLStatement: Sendable {
     package static let limit = 65_536
     /// The maximum number of tables in a statement, including repetitions. SQLite cannot join more than 64.
     package static let tableLimit = 64
+    /// How often a statement may use `_meta.*`: once for each table. Each use expands to five names, so thousands of
+    /// them would be slow to parse.
+    static let metadataLimit = tableLimit
     /// The functions that can be used as tables.
     private static let tableFunctions: Set<SQLName> = [SQLName("json_each"), SQLName("json_tree")]
     /// The maximum depth of parentheses, and the maximum number of levels in a name.
@@ -140,11 +143,14 @@ package struct SQLStatement: Sendable {
 
     /// Puts a name in quotes for SQL.
     package static func quote(_ name: String) -> String {
-        var quoted = "\""
-        for character in name.unicodeScalars {
-            if character == "\"" { quoted += "\"" }
-            quoted.unicodeScalars.append(character)
+        let mark = UInt8(ascii: "\"")
+        var quoted = [mark]
+        quoted.reserveCapacity(name.utf8.count + 2)
+        for byte in name.utf8 {
+            if byte == mark { quoted.append(mark) }
+            quoted.append(byte)
         }
-        return quoted + "\""
+        quoted.append(mark)
+        return String(decoding: quoted, as: UTF8.self)
     }
 }

@@ -19,6 +19,8 @@ enum Deadline: Hashable {
     case listing(ConnectionID)
     /// Time to check whether a session's queued queries can start.
     case queuedQueries(ConnectionID)
+    /// The pause of a ``ParsingQueue`` is over.
+    case parsing(ParsingQueue.Length)
     case presenceCount(TopicName)
     case subscriberCount(TopicName)
     /// The next batch of a ``PacedQueue`` is due.

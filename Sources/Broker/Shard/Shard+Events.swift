@@ -139,6 +139,7 @@ extension Shard {
             case .typing(let connection, let name): presence.typingIsDue(connection, name, &turn)
             case .listing(let connection): reads.listingIsDue(connection, &turn)
             case .queuedQueries(let connection): queries.queuedQueriesAreDue(connection, &turn)
+            case .parsing(let length): queries.parsingIsDue(length, &turn)
             case .presenceCount(let name): presence.countIsDue(name, &turn)
             case .subscriberCount(let name): presence.subscriberCountIsDue(name, &turn)
             case .paced(let work): resume(work, &turn)

@@ -1,0 +1,75 @@
+import DequeModule
+import Model
+
+/// Limits how much SQL all connections of an event loop can have parsed, so that the loop has time for other work.
+///
+/// When the limit is reached, connections wait in this queue. Their senders take turns, so a sender gains nothing by
+/// opening more connections.
+struct ParsingQueue {
+    /// A loop has one queue for each length, so that short statements never wait for the pause after a long one.
+    enum Length: Hashable {
+        case short, long
+
+        init(bytes: Int) { self = bytes <= 2_048 ? .short : .long }
+    }
+
+    /// A user at an IP address.
+    struct Sender: Hashable {
+        let user: String
+        let address: AddressKey
+    }
+
+    /// The time that is charged for each byte of SQL. It is several times what parsing usually takes.
+    static let timePerByte: Duration = .microseconds(2)
+    /// How many bytes of SQL the loop parses without a pause. The last statement can exceed this limit.
+    private static let burstBytes = 16_384
+
+    private let length: Length
+    /// The moment when the time charged so far is over.
+    private var end = MonotonicTime.zero
+    /// The senders that have waiting connections. The first one has the next turn.
+    private var order: Deque<Sender> = []
+    /// The waiting connections of each sender, oldest first.
+    private var waiting: [Sender: Deque<ConnectionID>] = [:]
+    private var senders: [ConnectionID: Sender] = [:]
+
+    init(_ length: Length) { self.length = length }
+
+    /// Whether a statement may be parsed now, without waiting in the queue.
+    func isFree(at now: MonotonicTime) -> Bool { waiting.isEmpty && hasTime(at: now) }
+
+    /// Charges the time for parsing a statement.
+    mutating func charge(bytes: Int, at now: MonotonicTime) { end = max(end, now) + Self.timePerByte * bytes }
+
+    /// Adds a connection, unless it is already waiting.
+    mutating func enqueue(_ connection: ConnectionID, of sender: Sender, _ turn: inout Turn) {
+        guard senders[connection] == nil else { return }
+        senders[connection] = sender
+        if waiting[sender] == nil { order.append(sender) }
+        waiting[sender, default: []].append(connection)
+        turn.schedule(.parsing(length), at: end)
+    }
+
+    /// Removes and returns the connection whose turn it is. Returns nil if none waits, or if the loop must pause first.
+    mutating func next(_ turn: inout Turn) -> ConnectionID? {
+        guard let sender = order.first, let connection = waiting[sender]?.first else { return nil }
+        guard hasTime(at: turn.now.monotonic) else {
+            turn.schedule(.parsing(length), at: end)
+            return nil
+        }
+        remove(connection)
+        // If the sender has more connections, they wait until all other senders have had a turn.
+        if waiting[sender] != nil { order.append(order.removeFirst()) }
+        return connection
+    }
+
+    mutating func remove(_ connection: ConnectionID) {
+        guard let sender = senders.removeValue(forKey: connection) else { return }
+        if let index = waiting[sender]?.firstIndex(of: connection) { waiting[sender]?.remove(at: index) }
+        guard waiting[sender]?.isEmpty == true else { return }
+        waiting[sender] = nil
+        if let index = order.firstIndex(of: sender) { order.remove(at: index) }
+    }
+
+    private func hasTime(at now: MonotonicTime) -> Bool { end <= now + Self.timePerByte * Self.burstBytes }
+}
