@@ -27,6 +27,8 @@ final class Bench {
     /// The queries that were resumed or cancelled, as text.
     var queryCalls: [String] = []
     private(set) var closes: [String] = []
+    /// The closed connections whose indexes the shard has first kept, and then freed.
+    private(set) var freed: [ConnectionID] = []
     /// The audit records, as text.
     var records: [String] = []
     /// The peer messages to event loops of other nodes.
@@ -270,6 +272,7 @@ final class Bench {
             guard let state = silent[connection] else { return }
             run { $0.outputMeasured(connection, state, at: now, into: &$1) }
         case .close(_, let code, let reason): closes.append("\(code) \(reason)")
+        case .freeIndex(let connection): freed.append(connection)
         }
     }
 

@@ -109,7 +109,7 @@ package struct LoopView {
     /// the topic, for example because they lack read permission.
     func subscribers(of name: TopicName) -> [SessionIndex] {
         guard let topic = topics.index(of: name) else { return [] }
-        var found = topics[topic].followers(upTo: Self.subscriberLimit)
+        var found = topics[topic].followers(upTo: Self.subscriberLimit).filter { !sessions[$0].isClosed }
         found += consumers.reading(name).prefix(Self.subscriberLimit).compactMap { $0.session(in: sessions) }
             .filter { !found.contains($0) }
         for (_, connections) in subscriptions.wildcards(matching: name).prefix(Self.subscriberLimit) {

@@ -29,6 +29,8 @@ package struct Session {
     var isCongested = false
     /// True until the client logs in. Until then, the client can only log in, ping or close the connection.
     var isUnauthenticated = false
+    /// Whether the session has closed, and only its feeds remain. See ``ClosedSessions``.
+    var isClosed = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
     /// The memory held by pending requests, in bytes. Queued reads are counted separately, in ``reads``.

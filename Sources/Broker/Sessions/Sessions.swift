@@ -21,31 +21,35 @@ package struct Sessions {
 
     package init(settings: ShardSettings = ShardSettings()) { pacing = Pacing(settings: settings) }
 
-    package var count: Int { storage.count { $0 != nil } }
+    package var count: Int { storage.count { $0?.isClosed == false } }
 
     /// The number of client connections. Additional sessions on a connection (branches) and HTTP requests are not
     /// counted.
-    var clientCount: Int { storage.count { $0 != nil && $0?.root == nil && $0?.dialect != Session.requestDialect } }
+    var clientCount: Int {
+        storage.count { $0?.isClosed == false && $0?.root == nil && $0?.dialect != Session.requestDialect }
+    }
 
     /// All open sessions, in order.
     package var indexes: [SessionIndex] {
-        storage.indices.filter { storage[$0] != nil }.map { SessionIndex(rawValue: UInt32($0)) }
+        storage.indices.filter { storage[$0]?.isClosed == false }.map { SessionIndex(rawValue: UInt32($0)) }
     }
 
     /// The session of a connection; nil if the connection is not open.
     package func index(of connection: ConnectionID) -> SessionIndex? {
         let sessionIndex = Int(connection.index)
-        guard sessionIndex < storage.count, storage[sessionIndex]?.connection == connection else { return nil }
+        guard sessionIndex < storage.count, storage[sessionIndex]?.connection == connection,
+            storage[sessionIndex]?.isClosed == false
+        else { return nil }
         return SessionIndex(rawValue: connection.index)
     }
 
-    /// An open session.
+    /// A session that is open, or that has closed but still has feeds.
     package subscript(session: SessionIndex) -> Session {
         _read { yield storage[Int(session.rawValue)]! }
         _modify { yield &storage[Int(session.rawValue)]! }
     }
 
-    /// The session at this index; nil if it is closed.
+    /// The session at this index; nil if it was removed.
     subscript(ifOpen session: SessionIndex) -> Session? {
         _read { yield storage[Int(session.rawValue)] }
     }
@@ -83,6 +87,26 @@ package struct Sessions {
         forgetUser(of: session)
         storage[Int(session.rawValue)] = nil
     }
+
+    /// Like ``remove(_:_:)``, but keeps the session's feeds at its index. ``index(of:)`` no longer finds the session.
+    mutating func closeKeepingFeeds(_ index: SessionIndex, _ turn: inout Turn) {
+        let old = self[index]
+        remove(index, &turn)
+        var rest = Session(
+            connection: old.connection, name: old.name, principal: old.principal, dialect: old.dialect, root: old.root)
+        rest.feeds = old.feeds
+        rest.isClosed = true
+        storage[Int(index.rawValue)] = rest
+    }
+
+    /// Whether a connection has closed, but still has feeds.
+    func keepsFeeds(ofClosed connection: ConnectionID) -> Bool {
+        let index = Int(connection.index)
+        return index < storage.count && storage[index]?.connection == connection && storage[index]?.isClosed == true
+    }
+
+    /// Removes a closed session after its last feed.
+    mutating func removeClosed(_ index: SessionIndex) { storage[Int(index.rawValue)] = nil }
 
     /// Records that one of the connection's pending requests has been answered.
     package mutating func completeDeferredReply(of connection: ConnectionID) {

@@ -36,6 +36,8 @@ extension Shard {
 
     /// Closes the session of a connection. Pending requests get no reply.
     ///
+    /// Before you give the connection's index to a new connection, check ``keepsIndex(of:)``.
+    ///
     /// - Parameter end: why the session ended. Operators see this when they look up the user. If nil, nothing is
     ///   recorded.
     package func closed(_ connection: ConnectionID, because end: SessionEnd? = nil, into effects: inout [ShardEffect]) {
@@ -61,13 +63,20 @@ extension Shard {
         groupMembers.closed(session.participant, &turn)
         if let consumer = consumers[connection] { consumerLifecycle.close(consumer, because: nil, &turn) }
         queries.closed(connection, &turn)
-        for topic in session.feeds.keys.sorted() { subscriptionLifecycle.unfollow(sessionIndex, topic, &turn) }
+        closedSessions.removeFewFeeds(of: sessionIndex, &turn)
         presence.closed(connection, &turn)
         for filter in session.subscriptions.keys.sorted() {
             subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
         }
-        context.sessions.remove(sessionIndex, &turn)
+        closedSessions.remove(sessionIndex, &turn)
     }
+
+    /// Whether the shard is still removing a closed connection from its topics. If so, the connection may still be on
+    /// lists of receivers. Do not reuse its index before the effect `.freeIndex`.
+    package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
+
+    /// The last closed connection whose index the shard still keeps. The shard frees the indexes in order.
+    package var lastKeptConnection: ConnectionID? { closedSessions.newest }
 
     /// Called when the connection's outbound queue exceeds its limit. The session stops getting messages as they
     /// arrive. It catches up from the log instead.
@@ -148,6 +157,7 @@ extension Shard {
             case .cutOff(let node): requests.endCutOffRequests(at: node, &turn)
             case .feedSweeps: catchUp.sweepsAreDue(&turn)
             case .postponedFeeds: catchUp.resumePostponedFeeds(&turn)
+            case .closedSessions: closedSessions.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .groups: groups.groupsAreDue(&turn)

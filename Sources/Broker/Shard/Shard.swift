@@ -17,6 +17,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let monitoring: MonitoringHandler
     let feeds: Feeds
     let catchUp: CatchUp
+    let closedSessions: ClosedSessions
     let history: HistoryHandler
     let retained: RetainedHandler
     let numbering: NumberingHandler
@@ -75,6 +76,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         monitoring = MonitoringHandler(context: context)
         feeds = Feeds(context: context, authorizer: authorizer)
         catchUp = CatchUp(context: context, reads: reads, monitoring: monitoring, feeds: feeds)
+        closedSessions = ClosedSessions(context: context, feeds: feeds)
         history = HistoryHandler(context: context, authorizer: authorizer, reads: reads)
         retained = RetainedHandler(context: context, authorizer: authorizer, reads: reads)
         numbering = NumberingHandler(context: context, authorizer: authorizer, reads: reads)

@@ -90,6 +90,9 @@ package enum ShardEffect: Sendable {
     case measureOutput(ConnectionID)
     /// Closes a connection with a WebSocket close code and a reason.
     case close(ConnectionID, code: UInt16, reason: String)
+    /// The shard no longer needs the index of a closed connection. This effect occurs only if the shard had kept the
+    /// index (``Shard/keepsIndex(of:)``).
+    case freeIndex(ConnectionID)
 }
 
 /// Identifies one of a shard's pending reads.

@@ -55,6 +55,7 @@ extension FrontLoop {
             guard let client = client(connection) else { return }
             outputMeasured(connection, client.outputState(at: settings.clock().wall))
         case .close(let connection, let code, let reason): close(connection, code, reason)
+        case .freeIndex(let connection): freeIndex(of: connection)
         }
     }
 

@@ -177,11 +177,27 @@ package final class FrontLoop {
         guard sessions.owner(of: connection) != nil else { return }
         let end = reason.map { SessionEnd(at: settings.clock().wall, because: $0) }
         shard.closed(connection, because: end, into: &effects)
+        let keepsIndex = shard.keepsIndex(of: connection)
         executeEffects()
         directSender.disallow(connection)
         sessions.remove(connection)
+        if !keepsIndex { sessions.freeIndex(of: connection) }
         for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
+
+    /// Calls `done` when the shard has freed the memory of all sessions that have closed so far, unless the loop stops
+    /// first.
+    func afterFreeingClosedSessions(_ done: @escaping @Sendable () -> Void) {
+        if let last = shard.lastKeptConnection { afterFreeing(last, done) } else { done() }
+    }
+
+    private func afterFreeing(_ connection: ConnectionID, _ done: @escaping @Sendable () -> Void) {
+        guard !isStopping else { return }
+        if shard.keepsIndex(of: connection) { pause.then { self.afterFreeing(connection, done) } } else { done() }
+    }
+
+    /// Lets a new session reuse the index of a closed one.
+    func freeIndex(of connection: ConnectionID) { sessions.freeIndex(of: connection) }
 
     /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). If the session
     /// that waits for the job has closed, the job is dropped. A job that is not tied to a session starts at once.

@@ -44,11 +44,11 @@ struct SessionTable {
 
     mutating func setOwner(_ owner: SessionOwner, of connection: ConnectionID) { owners[Int(connection.index)] = owner }
 
-    /// Removes an open session, and frees its index.
-    mutating func remove(_ connection: ConnectionID) {
-        owners[Int(connection.index)] = nil
-        freeIndexes.append(connection.index)
-    }
+    /// Removes an open session. Its index stays reserved until you call ``freeIndex(of:)``.
+    mutating func remove(_ connection: ConnectionID) { owners[Int(connection.index)] = nil }
+
+    /// Lets a new session reuse the index of a removed one.
+    mutating func freeIndex(of connection: ConnectionID) { freeIndexes.append(connection.index) }
 
     /// Generates the public name of a new session. Clients see this name. See ``SessionName``.
     mutating func nextName() -> String {

@@ -87,7 +87,9 @@ extension FrontLoop {
             }
             if NIODeadline.now() >= end { break }
         }
-        if rest.isEmpty { done() } else { pause.then { [rest] in self.evict(rest, then: done) } }
+        // Wait until the memory is free. Otherwise the guard would close more connections than necessary.
+        if rest.isEmpty { return afterFreeingClosedSessions(done) }
+        pause.then { [rest] in self.evict(rest, then: done) }
     }
 
     /// Closes a client's connection if the node is short of memory (see ``BufferGuard``) and much of the client's

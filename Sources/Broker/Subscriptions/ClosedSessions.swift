@@ -1,0 +1,63 @@
+import DequeModule
+import Model
+
+/// Removes the feeds of closed sessions.
+///
+/// A wildcard can give a session a million feeds, and removing them takes seconds. So if a session has many feeds, this
+/// class removes them over several iterations of the event loop. Until then, the session's topics still refer to its
+/// index, so no new session may use that index.
+final class ClosedSessions {
+    /// A session with at most this many feeds is removed at once.
+    private static let immediateFeeds = 16_384
+    /// How many feeds are removed before the event loop serves its sockets again.
+    private static let feedsPerRound = 4_096
+
+    private let context: ShardContext
+    private let feeds: Feeds
+    /// The closed sessions that still have feeds, oldest first, each with its remaining topics.
+    private var queue = Deque<(session: SessionIndex, topics: ArraySlice<TopicIndex>)>()
+
+    init(context: ShardContext, feeds: Feeds) {
+        self.context = context
+        self.feeds = feeds
+    }
+
+    /// The connection of the session that is last in the queue; nil if no closed session has feeds.
+    var newest: ConnectionID? { queue.last.map { context.sessions[$0.session].connection } }
+
+    /// Removes all feeds of a closing session, unless they are too many.
+    func removeFewFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {
+        guard context.sessions[sessionIndex].feeds.count <= Self.immediateFeeds else { return }
+        for topic in context.sessions[sessionIndex].feeds.keys.sorted() { _ = feeds.stop(sessionIndex, topic, &turn) }
+    }
+
+    /// Removes a session that has no subscriptions left. If it still has feeds, they are removed in later rounds.
+    func remove(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let topics = context.sessions[sessionIndex].feeds.keys.sorted()
+        guard !topics.isEmpty else { return context.sessions.remove(sessionIndex, &turn) }
+        context.sessions.closeKeepingFeeds(sessionIndex, &turn)
+        if queue.isEmpty { scheduleRound(&turn) }
+        queue.append((sessionIndex, topics[...]))
+    }
+
+    /// Removes the next feeds, and the sessions that have none left.
+    func roundIsDue(_ turn: inout Turn) {
+        var left = Self.feedsPerRound
+        while left > 0, let (sessionIndex, topics) = queue.popFirst() {
+            let portion = topics.prefix(left)
+            left -= portion.count
+            for topic in portion { _ = feeds.stop(sessionIndex, topic, &turn) }
+            if portion.count < topics.count {
+                queue.prepend((sessionIndex, topics[portion.endIndex...]))
+            } else {
+                turn.emit(.freeIndex(context.sessions[sessionIndex].connection))
+                context.sessions.removeClosed(sessionIndex)
+            }
+        }
+        if !queue.isEmpty { scheduleRound(&turn) }
+    }
+
+    private func scheduleRound(_ turn: inout Turn) {
+        turn.schedule(.closedSessions, at: turn.now.monotonic + TopicWork.pause)
+    }
+}
