@@ -147,6 +147,28 @@ struct ManyTopicsTests {
         #expect(bench.lines(alice) == ["ended z PERMISSION_DENIED"])
     }
 
+    @Test("checks a client that changes its token among many followers whose rights stay the same")
+    func uncheckedAmongMany() {
+        bench.create("z", mask: .ownerOnly)
+        let (alice, others) = (bench.open(1), (2..<6).map { bench.open($0) })
+        for text in ["a/#", "z"] {
+            bench.send(.follow(text), from: alice)
+            bench.settle()
+        }
+        for other in others { bench.send(.follow("z"), from: other) }
+        bench.settle()
+        for (user, roles, line) in [
+            ("alice", ["user", "extra"], "event z A:1 1"), ("guest", ["user"], "ended z PERMISSION_DENIED"),
+        ] {
+            bench.send(.assume(Principal(user: user, roles: roles)), from: alice)
+            _ = bench.lines(alice)
+            bench.publish("z", "1")
+            bench.deliver()
+            #expect(bench.lines(alice) == [line])
+        }
+        #expect(others.allSatisfy { bench.lines($0).last == "event z A:2 1" })
+    }
+
     @Test("sends no request of a forbidden topic that the access check has not reached")
     func uncheckedResponder() {
         bench.create("z", mask: .ownerOnly)

@@ -398,11 +398,10 @@ final class SubscriptionLifecycle {
     /// After a change of rights, a background job checks all topics of the session. Clients can delay that job by
     /// queueing other work, so a topic with new messages must not wait for it.
     func enforceChangedRights(in topic: TopicIndex, _ turn: inout Turn) {
-        guard topicWork.needsFollowerCheck(of: topic) else { return }
-        let unchecked = context.topics[topic].followers { sessionIndex in
-            topicWork.isUnchecked(context.sessions[sessionIndex].connection)
+        guard topicWork.hasUncheckedSessions else { return }
+        for sessionIndex in topicWork.followersToCheck(of: topic, in: context) {
+            checkFeedAccess(sessionIndex, topic, &turn)
         }
-        for sessionIndex in unchecked { checkFeedAccess(sessionIndex, topic, &turn) }
     }
 
     /// Like ``enforceChangedRights(in:_:)``. Does nothing if the topic does not exist.

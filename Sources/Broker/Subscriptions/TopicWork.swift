@@ -91,9 +91,12 @@ package final class TopicWork {
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
     /// The sessions whose rights have changed, and whose access check has not yet covered all the topics they follow.
-    private var uncheckedSessions: Set<ConnectionID> = []
-    /// The topics whose followers have all been checked since the last change of any session's rights.
-    private var checkedTopics: Set<TopicIndex> = []
+    /// The value is the number of the session's last change.
+    private var uncheckedSessions: [ConnectionID: UInt64] = [:]
+    /// The number of the last change of any session's rights.
+    private var lastChange: UInt64 = 0
+    /// For each topic, the value of `lastChange` when the topic's followers were last checked.
+    private var checkedTopics: [TopicIndex: UInt64] = [:]
 
     package init(topicsPerTurn: Int) {
         precondition(topicsPerTurn > 0, "a turn must be able to look at a topic")
@@ -190,21 +193,33 @@ package final class TopicWork {
 
     /// Notes that a session may be following topics that it may no longer read.
     func markUnchecked(_ connection: ConnectionID) {
-        uncheckedSessions.insert(connection)
-        checkedTopics = []
+        lastChange += 1
+        uncheckedSessions[connection] = lastChange
     }
 
     /// Notes that a session's access check has covered all the topics that it follows.
     func markChecked(_ connection: ConnectionID) {
-        if uncheckedSessions.remove(connection) != nil, uncheckedSessions.isEmpty { checkedTopics = [] }
+        guard uncheckedSessions.removeValue(forKey: connection) != nil else { return }
+        // Going through a dictionary takes time for its unused capacity too.
+        uncheckedSessions.shrinkIfSparse()
+        if uncheckedSessions.isEmpty { checkedTopics = [:] }
     }
 
-    func isUnchecked(_ connection: ConnectionID) -> Bool { uncheckedSessions.contains(connection) }
+    /// Whether any session may be following topics that it may no longer read.
+    var hasUncheckedSessions: Bool { !uncheckedSessions.isEmpty }
 
-    /// Whether the caller must check the followers of a topic. After a change of rights, this returns true at most once
-    /// for each topic.
-    func needsFollowerCheck(of topic: TopicIndex) -> Bool {
-        !uncheckedSessions.isEmpty && checkedTopics.insert(topic).inserted
+    /// Returns the followers of a topic whose rights have changed since the last call for this topic, in order. The
+    /// caller must check them.
+    func followersToCheck(of topic: TopicIndex, in context: ShardContext) -> [SessionIndex] {
+        let checked = checkedTopics.updateValue(lastChange, forKey: topic) ?? 0
+        guard checked < lastChange else { return [] }
+        // Search the smaller of the two sets. Otherwise one client that keeps changing its token could make the loop
+        // visit all followers of a busy topic for each message.
+        guard uncheckedSessions.count < context.topics[topic].followerCount else {
+            return context.topics[topic].followers { uncheckedSessions[context.sessions[$0].connection] ?? 0 > checked }
+        }
+        let changed = uncheckedSessions.compactMap { $0.value > checked ? context.sessions.index(of: $0.key) : nil }
+        return changed.filter { context.sessions[$0].feeds[topic] != nil }.sorted()
     }
 
     // MARK: Backpressure
