@@ -141,7 +141,14 @@ final class Bench {
         }
     }
 
-    func deliver() { run { $0.deliver(ledger.drainMailbox(), at: now, into: &$1) } }
+    /// Delivers the waiting records, in as many steps as they need. Stops at a record that is held back.
+    func deliver() {
+        run { shard, effects in
+            repeat {
+                shard.deliverStep(takingAtMost: .max, at: now, into: &effects)
+            } while shard.isBehind && !shard.isDeliveryHeld
+        }
+    }
 
     /// Answers the oldest read, or the one at the given index.
     func answerRead(_ index: Int = 0) {

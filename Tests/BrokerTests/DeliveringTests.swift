@@ -168,7 +168,7 @@ struct DeliveringTests {
         for client in clients { bench.send(.follow("t"), from: client) }
         bench.publish("t", "1")
         var effects: [ShardEffect] = []
-        bench.shard.deliver(bench.ledger.drainMailbox(), at: bench.now, into: &effects)
+        bench.shard.deliverStep(takingAtMost: .max, at: bench.now, into: &effects)
         #expect(effects.count == 1)
         #expect(bench.shard.counters[.delivered] == 100)
     }

@@ -85,13 +85,6 @@ final class Deliverer: RecordDeliverer {
         deliverBacklog(upTo: backlog.receiversPerUrgentTurn, through: fence.limit, &turn)
     }
 
-    /// Delivers the records in the backlog, and then those in `batch`. Records behind the ``DeliveryFence`` stay in the
-    /// backlog. The caller must first move all records from the loop's mailbox into `batch`.
-    func deliverAll(through batch: [Sequenced], _ turn: inout Turn) {
-        backlog.append(restOfMailbox: batch)
-        deliverBacklog(upTo: .max, through: fence.limit, &turn)
-    }
-
     /// Delivers records from the backlog. Stops when `turn.servedReceivers` reaches `receiverLimit`.
     /// Delivers no record after the local sequence number `last`.
     private func deliverBacklog(upTo receiverLimit: Int, through last: UInt64, _ turn: inout Turn) {

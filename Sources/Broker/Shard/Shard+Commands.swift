@@ -119,14 +119,6 @@ extension Shard {
         }
     }
 
-    /// Delivers the records that the shard has already taken from the event loop's mailbox, and then `batch`. There is
-    /// no work limit, so an event loop must not call this. `batch` must hold everything that was still in the mailbox.
-    package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
-        var turn = beginTurn(at: now, taking: &effects)
-        defer { endTurn(&turn, into: &effects) }
-        deliverer.deliverAll(through: batch, &turn)
-    }
-
     /// Delivers the next few records, in sequence order. Records arrive in the event loop's mailbox, and then wait in
     /// the ``DeliveryBacklog`` until they are delivered.
     ///

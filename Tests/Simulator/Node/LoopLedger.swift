@@ -57,6 +57,9 @@ final class LoopLedger: Ledger {
 
     func drainMailbox() -> [Sequenced] { ledger.mailboxes.drain(loop) }
 
+    /// Discards the oldest record in the loop's mailbox. This is a planted bug.
+    func loseOldestRecord() { _ = ledger.mailboxes.drain(loop, atMost: 1) }
+
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
         (topics.map { ledger.sequencer.heads(of: $0) }, ledger.sequencer.sequence, ledger.mailboxes.drain(loop))
     }

@@ -195,9 +195,7 @@ final class VirtualLoop {
 
     /// Delivers one step of records, and then continues the work that has waited for them.
     private func deliver() {
-        if process.node.settings.flaw == .losesMail, world.randomChance(0.02) {
-            shard.deliver(Array(ledger.drainMailbox().dropFirst()), at: now, into: &effects)
-        }
+        if process.node.settings.flaw == .losesMail, world.randomChance(0.02) { ledger.loseOldestRecord() }
         shard.deliverStep(takingAtMost: .max, at: now, into: &effects)
         while let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) {
             input()
