@@ -35,8 +35,8 @@ extension TopicNames {
     func near(_ name: TopicName) -> [TopicName] {
         var (found, seen): ([TopicName], Int) = ([], 0)
         // Typos in the first letter are rare, so start the search at the names that begin with the same letter.
-        let start = String(name.text.prefix(1))
-        forEach(from: start.isEmpty ? "" : start) { other in
+        let start = try? TopicName(String(name.text.prefix(1)))
+        forEach(from: TopicName.Position(start)) { other in
             if TopicName.areNear(other.text, name.text) { found.append(other) }
             seen += 1
             return found.count < 3 && seen < Self.searchLimit

@@ -193,7 +193,9 @@ final class TopicWorker {
         // sent.
         let before = subscriptionLifecycle.register(task, sessionIndex, &turn)
         // Scanning the cursors counts towards the work limit. About 16 cursor entries cost as much as one topic.
-        topicWork.spend(min(task.entryCount / 16, topicWork.left))
+        // So does normalizing the filter, where about 8 bytes outside ASCII cost as much as one topic.
+        let nonASCIIBytes = task.filter.text.utf8.count { $0 >= 0x80 }
+        topicWork.spend(min(task.entryCount / 16 + nonASCIIBytes / 8, topicWork.left))
         topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
     }

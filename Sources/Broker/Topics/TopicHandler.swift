@@ -215,7 +215,7 @@ final class TopicHandler {
         let limit = context.settings.topics.namesPerTurn - context.sessions[sessionIndex].reads.namesChecked
         var (count, more) = (0, false)
         var (last, found) = (listing.last, listing.found)
-        context.topics.names.forEach(from: last?.text ?? "") { name in
+        context.topics.names.forEach(from: TopicName.Position(last)) { name in
             guard name != last else { return true }
             guard count < limit else { return false }
             count += 1

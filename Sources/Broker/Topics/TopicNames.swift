@@ -40,10 +40,10 @@ struct TopicNames {
     }
 
     /// Calls `body` with each name in order, starting at `first`. Stops when `body` returns false.
-    func forEach(from first: String = "", _ body: (TopicName) -> Bool) {
-        var piece = Self.position(in: pieces) { $0.last!.name.text.precedes(first) }
+    func forEach(from first: TopicName.Position, _ body: (TopicName) -> Bool) {
+        var piece = Self.position(in: pieces) { $0.last!.name.precedes(first) }
         guard piece < pieces.count else { return }
-        var index = Self.position(in: pieces[piece]) { $0.name.text.precedes(first) }
+        var index = Self.position(in: pieces[piece]) { $0.name.precedes(first) }
         while piece < pieces.count {
             for topic in pieces[piece][index...] {
                 guard body(topic.name) else { return }
@@ -71,23 +71,21 @@ struct TopicNames {
     func matching(_ filter: TopicFilter?, after last: TopicName? = nil, limit: Int) -> Portion {
         var portion = Portion()
         let parent = filter?.literalParent
+        let parentPosition = TopicName.Position(parent)
         if let parent, last == nil {
             // The filter "a/#" also matches the name "a". Look up "a" separately, because unrelated names such as "a-b"
             // sort between "a" and "a/b".
-            forEach(from: parent.text) { name in
+            forEach(from: parentPosition) { name in
                 if name == parent, filter?.matches(name) == true { portion.names.append(name) }
                 return false
             }
         }
-        // For the filter "a/#", the search cannot start at "a/". Swift normalizes Unicode when it compares strings, so
-        // some names that begin with "a/" sort lower than "a/" itself. Start slightly earlier, at "a." followed by the
-        // highest code point.
-        let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
-        let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
+        let range = parent == nil ? nil : parentPosition.descendants
+        var first = TopicName.Position(last)
+        if let range, first.precedes(range.start) { first = range.start }
         var lookedAt = last
-        let previous = last?.text ?? ""
-        forEach(from: previous.precedes(first) ? first : previous) { name in
-            guard end.map({ name.text.precedes($0) }) ?? true else { return false }
+        forEach(from: first) { name in
+            if let range, !name.precedes(range.end) { return false }
             guard name != last else { return true }
             guard portion.count < limit else {
                 portion.last = lookedAt

@@ -86,6 +86,39 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     }
 }
 
+extension TopicName {
+    /// A position in the order of topic names. Its text need not be a valid name.
+    ///
+    /// The text is normalized once, so a search can compare it with many names byte by byte.
+    package struct Position {
+        fileprivate let composed: String
+
+        /// The position of a name; nil stands for the position before all names.
+        package init(_ name: TopicName?) {
+            guard let name, !name.normalForm.isComposed else {
+                composed = name?.text ?? ""
+                return
+            }
+            composed = String(decoding: name.text.composedBytes, as: UTF8.self)
+        }
+
+        private init(composed: String) { self.composed = composed }
+
+        /// The positions between which all names under this one lie. For `a`, these names start with `a/`.
+        package var descendants: (start: Position, end: Position) {
+            // "0" follows "/". Normalization never combines either with the text before it.
+            (Position(composed: composed + "/"), Position(composed: composed + "0"))
+        }
+
+        package func precedes(_ other: Position) -> Bool { composed.bytesPrecede(other.composed) }
+    }
+
+    /// Whether this name sorts before a position.
+    package func precedes(_ position: Position) -> Bool {
+        normalForm.isComposed ? text.bytesPrecede(position.composed) : Position(self).precedes(position)
+    }
+}
+
 /// Why a topic name or a topic filter is invalid.
 package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible {
     case empty
