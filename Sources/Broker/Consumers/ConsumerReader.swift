@@ -44,6 +44,8 @@ package struct ConsumerReader {
 
     var isReading: Bool { running != nil }
 
+    func awaits(_ id: ReadID) -> Bool { running?.id == id }
+
     package var nextTopic: TopicName? { turns.isEmpty ? nil : turns.first { _ in true } }
 
     package func isBehind(in topic: TopicName) -> Bool { !backlogs.isEmpty && backlogs[topic] != nil }

@@ -1,6 +1,6 @@
 /// A list of unique elements in the order in which they were added. Adding, removing and finding an element take
 /// constant time.
-struct ArrivalList<Element: Hashable>: Sequence {
+package struct ArrivalList<Element: Hashable>: Sequence {
     /// Lists up to this length are searched linearly and have no index.
     private static var indexedFrom: Int { 16 }
 
@@ -12,7 +12,9 @@ struct ArrivalList<Element: Hashable>: Sequence {
     private var start = 0
     private(set) var count = 0
 
-    var isEmpty: Bool { count == 0 }
+    package init() {}
+
+    package var isEmpty: Bool { count == 0 }
 
     func contains(_ element: Element) -> Bool { position(of: element) != nil }
 
@@ -20,7 +22,7 @@ struct ArrivalList<Element: Hashable>: Sequence {
     ///
     /// - Returns: whether the element is new in the list.
     @discardableResult
-    mutating func append(_ element: Element) -> Bool {
+    package mutating func append(_ element: Element) -> Bool {
         guard position(of: element) == nil else { return false }
         cells.append(element)
         count += 1
@@ -32,7 +34,7 @@ struct ArrivalList<Element: Hashable>: Sequence {
     ///
     /// - Returns: whether the element was in the list.
     @discardableResult
-    mutating func remove(_ element: Element) -> Bool {
+    package mutating func remove(_ element: Element) -> Bool {
         guard let cell = position(of: element) else { return false }
         cells[cell] = nil
         index[element] = nil
@@ -42,7 +44,7 @@ struct ArrivalList<Element: Hashable>: Sequence {
         return true
     }
 
-    func makeIterator() -> some IteratorProtocol<Element> {
+    package func makeIterator() -> some IteratorProtocol<Element> {
         cells[start...].lazy.compactMap { $0 }.makeIterator()
     }
 

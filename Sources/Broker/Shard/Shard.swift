@@ -175,13 +175,29 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         return consumers[consumer]?.client?.connection
     }
 
+    /// Returns the main session of the connection that a session belongs to.
+    package func root(of session: ConnectionID) -> ConnectionID {
+        context.sessions.index(of: session).flatMap { context.sessions[$0].root } ?? session
+    }
+
+    /// Whether a read is for a consumer. A session has at most one consumer, which waits only for its latest read.
+    package func isForConsumer(_ id: ReadID) -> Bool {
+        if case .consumer = agenda.purpose(of: id) { true } else { false }
+    }
+
+    /// Whether a read is for a consumer that has closed, or that no longer needs the result.
+    package func isAbandoned(_ id: ReadID) -> Bool {
+        guard case .consumer(let consumer) = agenda.purpose(of: id) else { return false }
+        return consumers[consumer]?.reader.awaits(id) != true
+    }
+
     /// Call this when the result of a read arrives. Returns a local sequence number. The shard must deliver all records
     /// up to that number before it handles the result.
     package func lastRecordNeeded(for id: ReadID, _ result: Result<TopicPage, Refusal>) -> UInt64 {
         result.lastRecordNeeded(for: agenda.purpose(of: id), from: context.ledger)
     }
 
-    /// Forgets a pending read of a closed session. The shard then expects no result for it.
+    /// Forgets a pending read that nobody waits for. The shard then expects no result for it.
     package func cancelRead(_ id: ReadID) { agenda.cancelRead(id) }
 
     var view: LoopView {

@@ -202,9 +202,12 @@ package final class FrontLoop {
     /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). If the session
     /// that waits for the job has closed, the job is dropped. A job that is not tied to a session starts at once.
     func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, start: @escaping () -> Void) {
+        if shard.isAbandoned(id) { return shard.cancelRead(id) }
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
-        jobs.add(id, as: kind, of: connection, start: start)
+        let job = ServiceQueues.Job(id, isForConsumer: shard.isForConsumer(id), start: start)
+        let replaced = jobs.add(job, as: kind, of: connection, root: shard.root(of: connection))
+        if let replaced { shard.cancelRead(replaced) }
     }
 
     /// Submits all requests immediately. A request is refused if it depends on a record that the loop has not delivered

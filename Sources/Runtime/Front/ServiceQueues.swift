@@ -3,7 +3,7 @@ import DequeModule
 
 /// Queues the jobs that an event loop hands to other threads, such as log reads for a client. Each kind of job has its
 /// own queue.
-struct ServiceQueues {
+package struct ServiceQueues {
     /// The maximum number of log reads in flight.
     private static let readLimit = 256
     /// The maximum number of topic descriptions that are looked up at the same time. Lookups of presence lists have
@@ -13,8 +13,19 @@ struct ServiceQueues {
     /// limit, no new log read starts.
     private static let waitingPageLimit = 16 << 20
 
-    enum Kind {
+    package enum Kind {
         case logRead, description, presenceList
+    }
+
+    package struct Job {
+        fileprivate let id: ReadID
+        fileprivate let isForConsumer: Bool
+        fileprivate let start: () -> Void
+
+        /// - Parameter start: starts the job. It must not access the queues.
+        package init(_ id: ReadID, isForConsumer: Bool, start: @escaping () -> Void) {
+            (self.id, self.isForConsumer, self.start) = (id, isForConsumer, start)
+        }
     }
 
     private var logReads = ServiceQueue(limit: readLimit)
@@ -24,18 +35,25 @@ struct ServiceQueues {
         didSet { logReads.setPaused(waitingPageBytes > Self.waitingPageLimit) }
     }
 
-    /// Calls `start` at once if the limit on running jobs allows it. Otherwise, queues the job. `start` must not access
-    /// the queues.
-    mutating func add(_ id: ReadID, as kind: Kind, of connection: ConnectionID, start: @escaping () -> Void) {
+    package init() {}
+
+    /// Starts a job at once if the limit on running jobs allows it. Otherwise, queues the job.
+    ///
+    /// A consumer needs only its latest read. So a job for a consumer replaces the one that is waiting for the same
+    /// session.
+    ///
+    /// - Parameter root: the main session of the connection that `session` belongs to.
+    /// - Returns: the id of the replaced job, which will never start.
+    package mutating func add(_ job: Job, as kind: Kind, of session: ConnectionID, root: ConnectionID) -> ReadID? {
         switch kind {
-        case .logRead: logReads.add(id, of: connection, start: start)
-        case .description: descriptions.add(id, of: connection, start: start)
-        case .presenceList: presenceLists.add(id, of: connection, start: start)
+        case .logRead: logReads.add(job, of: session, root: root)
+        case .description: descriptions.add(job, of: session, root: root)
+        case .presenceList: presenceLists.add(job, of: session, root: root)
         }
     }
 
     /// Records that a job has ended, and starts the next one of the same kind.
-    mutating func jobEnded(_ id: ReadID, as kind: Kind) {
+    package mutating func jobEnded(_ id: ReadID, as kind: Kind) {
         switch kind {
         case .logRead: logReads.jobEnded(id)
         case .description: descriptions.jobEnded(id)
@@ -45,12 +63,12 @@ struct ServiceQueues {
 
     /// Call this when a page has been read from the log. Its bytes count as waiting until ``pageProcessed(bytes:)`` is
     /// called. New log reads are paused while too many bytes are waiting.
-    mutating func pageArrived(bytes: Int) { waitingPageBytes += bytes }
+    package mutating func pageArrived(bytes: Int) { waitingPageBytes += bytes }
 
-    mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }
+    package mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }
 
     /// Drops the waiting jobs of a closed session, and returns their ids.
-    mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
+    package mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
         var ids = logReads.removeWaiting(of: connection)
         ids += descriptions.removeWaiting(of: connection)
         ids += presenceLists.removeWaiting(of: connection)
@@ -67,13 +85,11 @@ struct ServiceQueues {
 /// session, such as a read of the log.
 ///
 /// A job cannot be cancelled after it has started. Without this limit, a client that keeps reconnecting could pile up
-/// any number of jobs. Jobs over the limit wait in this queue, which serves the sessions in turn. When a session
-/// closes, its waiting jobs are dropped. The broker limits the number of jobs of each session.
+/// any number of jobs. Jobs over the limit wait in this queue, which serves the connections in turn. The sessions of
+/// one connection share its turns, so a client gains nothing by opening many. When a session closes, its waiting jobs
+/// are dropped. The broker limits the number of jobs of each session.
 private struct ServiceQueue {
-    private struct Job {
-        let id: ReadID
-        let start: () -> Void
-    }
+    typealias Job = ServiceQueues.Job
 
     private let limit: Int
     /// The running jobs that count toward `limit`. Each entry stores the `round` in which the job started, so that
@@ -82,21 +98,28 @@ private struct ServiceQueue {
     private var round = 0
     private var isPaused = false
     /// The waiting jobs of each session. A session without waiting jobs has no entry.
-    private var waiting: [ConnectionID: Deque<Job>] = [:]
-    /// The sessions that have waiting jobs, in round-robin order. Closed sessions may still be listed.
-    private var turns = Deque<ConnectionID>()
+    private var waiting: [ConnectionID: (root: ConnectionID, jobs: Deque<Job>)] = [:]
+    /// The connections that have waiting jobs, in round-robin order. Each is identified by its main session.
+    private var turns = ArrivalList<ConnectionID>()
+    /// For each connection in `turns`, its sessions that have waiting jobs, in round-robin order.
+    private var sessionTurns: [ConnectionID: ArrivalList<ConnectionID>] = [:]
 
     init(limit: Int) { self.limit = limit }
 
-    /// Calls `start` at once if the limit on running jobs allows it. Otherwise, queues the job. `start` must not access
-    /// the queue.
-    mutating func add(_ id: ReadID, of connection: ConnectionID, start: @escaping () -> Void) {
+    /// See ``ServiceQueues/add(_:as:of:root:)``.
+    mutating func add(_ job: Job, of session: ConnectionID, root: ConnectionID) -> ReadID? {
         guard isPaused || inFlight.count >= limit else {
-            inFlight[id] = round
-            return start()
+            start(job)
+            return nil
         }
-        if waiting[connection] == nil { turns.append(connection) }
-        waiting[connection, default: Deque<Job>()].append(Job(id: id, start: start))
+        var jobs = waiting.removeValue(forKey: session)?.jobs ?? []
+        let outdated = job.isForConsumer ? jobs.firstIndex(where: \.isForConsumer) : nil
+        let replaced = outdated.map { jobs.remove(at: $0).id }
+        jobs.append(job)
+        waiting[session] = (root, jobs)
+        sessionTurns[root, default: ArrivalList()].append(session)
+        turns.append(root)
+        return replaced
     }
 
     /// Records that a job has ended, and starts the next one.
@@ -107,10 +130,11 @@ private struct ServiceQueue {
 
     /// Drops the waiting jobs of a closed session, and returns their ids.
     mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
-        guard let jobs = waiting.removeValue(forKey: connection) else { return [] }
-        if turns.count > 2 * waiting.count {
-            let open = turns.filter { waiting[$0] != nil }
-            turns = Deque(open)
+        guard let (root, jobs) = waiting.removeValue(forKey: connection) else { return [] }
+        sessionTurns[root]?.remove(connection)
+        if sessionTurns[root]?.isEmpty == true {
+            sessionTurns[root] = nil
+            turns.remove(root)
         }
         return jobs.map { $0.id }
     }
@@ -131,14 +155,25 @@ private struct ServiceQueue {
     }
 
     private mutating func startWaiting() {
-        while !isPaused, inFlight.count < limit, let connection = turns.popFirst() {
-            guard var jobs = waiting.removeValue(forKey: connection), let job = jobs.popFirst() else { continue }
-            if !jobs.isEmpty {
-                waiting[connection] = jobs
-                turns.append(connection)
-            }
-            inFlight[job.id] = round
-            job.start()
-        }
+        while !isPaused, inFlight.count < limit, let job = removeNext() { start(job) }
+    }
+
+    private mutating func start(_ job: Job) {
+        inFlight[job.id] = round
+        job.start()
+    }
+
+    /// Removes the job whose turn it is. Its session and its connection go to the end of their lines.
+    private mutating func removeNext() -> Job? {
+        guard let root = turns.first(where: { _ in true }),
+            let session = sessionTurns[root]?.first(where: { _ in true }),
+            let job = waiting[session]?.jobs.popFirst()
+        else { return nil }
+        turns.remove(root)
+        turns.append(root)
+        sessionTurns[root]?.remove(session)
+        sessionTurns[root]?.append(session)
+        if waiting[session]?.jobs.isEmpty == true { _ = removeWaiting(of: session) }
+        return job
     }
 }

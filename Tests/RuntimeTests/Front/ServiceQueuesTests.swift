@@ -1,0 +1,68 @@
+import Broker
+import Model
+import Runtime
+import Testing
+
+@Suite("The queue of log reads")
+final class ServiceQueuesTests {
+    /// So many bytes of waiting pages pause the queue.
+    private static let backlog = 1 << 30
+
+    private var queues = ServiceQueues()
+    private var started: [UInt64] = []
+
+    init() { queues.pageArrived(bytes: Self.backlog) }
+
+    private func resume() { queues.pageProcessed(bytes: Self.backlog) }
+
+    private func session(_ index: UInt32) -> ConnectionID { ConnectionID(index: index, generation: 1) }
+
+    /// Adds a read, and returns the number of the read that it has replaced.
+    @discardableResult
+    private func add(_ number: UInt64, of index: UInt32, root: UInt32, isForConsumer: Bool = false) -> UInt64? {
+        let job = ServiceQueues.Job(ReadID(rawValue: number), isForConsumer: isForConsumer) { [unowned self] in
+            started.append(number)
+        }
+        return queues.add(job, as: .logRead, of: session(index), root: session(root))?.rawValue
+    }
+
+    private func close(_ index: UInt32) -> [UInt64] { queues.removeWaiting(of: session(index)).map(\.rawValue) }
+
+    @Test("gives a connection one turn, however many sessions it has")
+    func manySessions() {
+        for index: UInt32 in 1...1_000 { add(UInt64(index), of: index, root: 0) }
+        for number: UInt64 in [5_001, 5_002] { add(number, of: 5_000, root: 5_000) }
+        resume()
+        #expect(Array(started.prefix(6)) == [1, 5_001, 2, 5_002, 3, 4])
+    }
+
+    @Test("lets the sessions of a connection take turns")
+    func sessionsTakeTurns() {
+        for number: UInt64 in [10, 11, 12] { add(number, of: 1, root: 0) }
+        for number: UInt64 in [20, 21] { add(number, of: 2, root: 0) }
+        resume()
+        #expect(started == [10, 20, 11, 21, 12])
+    }
+
+    @Test("drops only the reads of a closed session, and gives its connection no extra turn")
+    func closing() {
+        add(1, of: 1, root: 0)
+        #expect(close(1) == [1])
+        for index: UInt32 in 2...4 { add(UInt64(index), of: index, root: 0) }
+        for number: UInt64 in [90, 91] { add(number, of: 9, root: 9) }
+        #expect(close(3) == [3])
+        resume()
+        #expect(started == [2, 90, 4, 91])
+    }
+
+    @Test("keeps only the latest read for the consumer of a session")
+    func consumerReads() {
+        add(1, of: 0, root: 0)
+        add(2, of: 1, root: 0, isForConsumer: true)
+        #expect(add(3, of: 0, root: 0, isForConsumer: true) == nil)
+        #expect(add(4, of: 0, root: 0, isForConsumer: true) == 3)
+        #expect(add(5, of: 0, root: 0) == nil)
+        resume()
+        #expect(started == [1, 2, 4, 5])
+    }
+}
