@@ -40,7 +40,10 @@ package final class CatchUp {
             feeds.goLive(sessionIndex, topic, seen: reading.cursor, after: reading.after, &turn)
             return true
         }
-        guard let recent = state.recent.after(reading.after) else { return false }
+        // Large selectors can make the replay too slow for one round. The subscriber then reads small pages instead.
+        guard let recent = state.recent.after(reading.after),
+            recent.count <= messagesPerRound(sessionIndex, topic)
+        else { return false }
         if monitoring.isTracing { monitoring.trace(recent, fromLogTo: sessionIndex, topic, &turn) }
         for item in recent { deliverFromLog(item, sessionIndex, topic, jump: feeds.liveGapReason(topic), &turn) }
         guard let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return false }
@@ -264,8 +267,13 @@ package final class CatchUp {
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
             let recent = state.recent.after(reading.after)
         else { return 0 }
-        let selectorCount = context.sessions[sessionIndex].feeds[topic]?.selectors?.count ?? 0
-        return recent.reduce(0) { $0 + selectorCount / 8 + ($1.record.message.map(DeliveryBacklog.cost(of:)) ?? 1) }
+        // If there are too many messages, none is replayed. Finding that out costs no more than checking one.
+        let count = recent.count <= messagesPerRound(sessionIndex, topic) ? recent.count : 1
+        return context.sessions[sessionIndex].feeds[topic]?.cost(ofReplaying: recent.prefix(count)) ?? 0
+    }
+
+    private func messagesPerRound(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Int {
+        context.sessions[sessionIndex].feeds[topic]?.messagesPerRound ?? .max
     }
 
     private func update(_ topics: ArraySlice<TopicIndex>, of sessionIndex: SessionIndex, _ turn: inout Turn) {
@@ -301,7 +309,9 @@ package final class CatchUp {
         let mode = TopicRead.Mode.following(
             cursor: reading.cursor, after: reading.after, through: context.topics.deliveredThrough)
         let purpose = ReadPurpose.follow(context.sessions[sessionIndex].connection, topic)
-        let id = reads.read(definition.name, definition.generation, mode, for: purpose, sessionIndex, &turn)
+        let id = reads.read(
+            definition.name, definition.generation, mode, for: purpose,
+            messageLimit: messagesPerRound(sessionIndex, topic), sessionIndex, &turn)
         feeds.edit(sessionIndex, topic) { $0.read = id }
     }
 

@@ -53,15 +53,19 @@ package final class ReadScheduler {
     }
 
     /// Starts to read a page of a topic for a subscriber.
+    ///
+    /// - Parameter messageLimit: makes the page smaller than usual.
     func read(
         _ name: TopicName, _ generation: UInt32, _ mode: TopicRead.Mode, for purpose: ReadPurpose,
+        messageLimit: Int = .max,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> ReadID {
         let id = turn.newRead(for: purpose)
         context.sessions[sessionIndex].reads.readStarted()
         context.counters[.pages] += 1
         var read = TopicRead(
-            topic: name, generation: generation, mode: mode, messageLimit: context.settings.reads.pageMessages,
+            topic: name, generation: generation, mode: mode,
+            messageLimit: min(messageLimit, context.settings.reads.pageMessages),
             byteLimit: context.settings.reads.pageBytes)
         if let topic = context.topics[name], topic.isNumbered { read.numberedHeads = topic.heads }
         turn.emit(.read(id, read))

@@ -179,6 +179,7 @@ final class Deliverer: RecordDeliverer {
             else { continue }
             feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
         }
+        turn.countUpdates(selected.checkingCost)
         return steps
             + max(context.topics[topic].selective.count, selected.checkedSelectorCount, selected.checkedFieldCount)
     }

@@ -33,8 +33,8 @@ package struct Turn {
         servedReceivers += count * DeliveryBacklog.cost(of: message)
     }
 
-    /// Call this when a topic change has updated `count` subscriptions. Each update counts as one delivery in
-    /// `servedReceivers`.
+    /// Adds other work to `servedReceivers`, such as updating subscriptions or checking large filters. `count` is the
+    /// number of deliveries that would take as long.
     mutating func countUpdates(_ count: Int) { servedReceivers += count }
 
     // MARK: Effects

@@ -126,6 +126,18 @@ package struct Selector: Hashable {
     package static func == (left: Selector, right: Selector) -> Bool { left.identity == right.identity }
 }
 
+extension [Selector] {
+    /// Checking this many bytes of conditions takes about as long as delivering a message to one receiver.
+    private static let bytesPerDelivery = 512
+
+    /// Estimates the work of checking one message against all selectors, counted in deliveries. It is 0 for a few small
+    /// selectors.
+    var checkingCost: Int { reduce(0) { $0 + $1.size } / Self.bytesPerDelivery }
+
+    /// Whether a message must be parsed to check it.
+    var needsParsing: Bool { contains { !$0.fields.isEmpty } }
+}
+
 extension Command.Condition {
     /// The size of the condition's text in bytes.
     fileprivate var size: Int {
@@ -179,6 +191,8 @@ package struct SelectedMessage {
     package private(set) var checkedFieldCount = 0
     /// The total number of selectors that were passed to ``passes(_:)``.
     private(set) var checkedSelectorCount = 0
+    /// The estimated work of all calls of ``passes(_:)``, counted in deliveries.
+    private(set) var checkingCost = 0
     private var content: JSONMembers?
     private var isScanned = false
     private var results: [Selector.Fingerprint: Bool] = [:]
@@ -191,6 +205,7 @@ package struct SelectedMessage {
     package mutating func passes(_ selectors: [Selector]?) -> Bool {
         guard let selectors else { return true }
         checkedSelectorCount += selectors.count
+        checkingCost += selectors.checkingCost
         return selectors.contains { $0.acceptsEventAndHeaders(of: message) && hasFields(of: $0) }
     }
 

@@ -3,6 +3,9 @@ import Model
 /// Tracks how one connection receives one topic. All of the connection's subscriptions that match the topic share this
 /// state.
 struct TopicFeed {
+    /// Parsing this many bytes of JSON takes about as long as delivering a message to one receiver.
+    private static let parsedBytesPerDelivery = 128
+
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
     var stage: Stage
@@ -46,6 +49,19 @@ struct TopicFeed {
 
     var reading: Reading? {
         if case .reading(let reading) = stage { reading } else { nil }
+    }
+
+    /// How many messages can be checked against the selectors before the event loop needs a break. It is at least 1.
+    var messagesPerRound: Int { max(1, FeedSweeps.feedsPerRound / max(1, selectors?.checkingCost ?? 0)) }
+
+    /// Estimates the work of checking and sending `items`, counted in deliveries.
+    func cost(ofReplaying items: some Sequence<Sequenced>) -> Int {
+        let (checkingCost, needsParsing) = (selectors?.checkingCost ?? 0, selectors?.needsParsing ?? false)
+        return items.reduce(0) { total, item in
+            guard let message = item.record.message else { return total + 1 }
+            let parsingCost = needsParsing ? 1 + message.payload.count / Self.parsedBytesPerDelivery : 0
+            return total + checkingCost + parsingCost + DeliveryBacklog.cost(of: message)
+        }
     }
 
     /// Updates the catch-up state. Does nothing if the connection follows the live stream.
