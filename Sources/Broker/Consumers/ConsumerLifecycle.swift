@@ -308,6 +308,8 @@ final class ConsumerLifecycle {
         if let membership = removed.membership { consumers.groups.withdraw(membership, &turn) }
         guard id.group == nil else { return true }
         consumers.remove(id.filter, of: consumer)
+        // The change has made all entries invalid, so free their memory.
+        context.topics.withoutLiveConsumers = [:]
         consumer.steps.append(.scan(id.filter, .forget))
         return true
     }

@@ -170,7 +170,7 @@ package struct ConsumerReader {
     /// Discards a topic's backlog. From now on, the consumer takes the topic's new messages as they arrive.
     mutating func endBacklog(of name: TopicName, _ topics: inout Topics) {
         guard let backlog = backlogs.removeValue(forKey: name) else { return }
-        topics.allConsumersBehind[name] = nil
+        topics.withoutLiveConsumers[name] = nil
         if let topic = topics.index(of: name), backlog.isBuffered(in: topics[topic]) { topics.removeReader(of: topic) }
         if case .backlog(name)? = running?.purpose { running = nil }
         turns.remove(name)

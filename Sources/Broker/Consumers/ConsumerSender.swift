@@ -261,33 +261,41 @@ final class ConsumerSender {
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
     ) -> Int {
         let (name, partition) = (message.topic, item.record.partition(of: message))
-        if !context.topics.allConsumersBehind.isEmpty, context.topics.allConsumersBehind[name] == consumers.version {
+        if !context.topics.withoutLiveConsumers.isEmpty, let conditions = context.topics.withoutLiveConsumers[name],
+            conditions == ConsumerConditions(of: topic, consumers, context)
+        {
             return 0
         }
         let receivers = consumers.receivers(ofMessageIn: name)
         let isPostponed = lag.postpones(item.sequence, costing: receivers.count)
-        var behindCount = 0
+        var skippedCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: message)
             guard !consumer.reader.isBehind(in: name) else {
-                behindCount += 1
+                skippedCount += 1
+                continue
+            }
+            let isReadable = loader.mayRead(topic, consumer)
+            // A group keeps the message for a future member that may read it.
+            guard isReadable || !consumer.isOpen || consumer.key.isGroup else {
+                skippedCount += 1
                 continue
             }
             if consumer.reader.hasRead(message.offset, of: partition, in: name) { continue }
-            let isReadable = loader.mayRead(topic, consumer)
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
             } else if isReadable, !isPostponed, consumer.window.room > 0, !consumer.mustPause(turn) {
                 consumer.reader.advance(to: context.topics[topic].delivered, in: name)
                 loader.append(item, to: consumer, &turn)
-            } else if isReadable || consumer.key.isGroup {
+            } else {
                 consumer.reader.fallBehind(before: item, message, heads: context.topics[topic].heads)
                 if isPostponed { context.counters[.postponements] += 1 }
             }
             serve(consumer, &turn)
         }
-        if behindCount == receivers.count, behindCount >= context.settings.lag.costlySteps {
-            context.topics.allConsumersBehind[name] = consumers.version
+        if skippedCount == receivers.count, skippedCount >= context.settings.lag.costlySteps {
+            let conditions = ConsumerConditions(of: topic, consumers, context)
+            context.topics.withoutLiveConsumers[name] = conditions
         }
         return receivers.count
     }

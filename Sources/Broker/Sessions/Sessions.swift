@@ -149,6 +149,9 @@ package struct Sessions {
 
     // MARK: Users
 
+    /// Grows whenever the principal of a session may have gained a right.
+    private(set) var rightsVersion: UInt64 = 0
+
     /// Changes the principal of a session, but keeps its ``Principal/grants``. Grants belong to the session's
     /// subscriptions, not to its user.
     package mutating func setPrincipal(_ principal: Principal, of session: SessionIndex) {
@@ -157,7 +160,11 @@ package struct Sessions {
         self[session].principal = principal
         self[session].principal.grants = grants
         noteUser(of: session)
+        noteNewRights()
     }
+
+    /// Call this when a session may have gained a right.
+    mutating func noteNewRights() { rightsVersion += 1 }
 
     /// The names of the connected users, and how many users are connected. If the names do not all fit in a
     /// ``UserList``, some are left out.

@@ -176,7 +176,10 @@ package final class ShardContext {
         return max(0, total - reserve(beyond: settings.presence.perLoop, forUserWith: own))
     }
 
-    package func setAccess(_ policy: AccessPolicy) { access = policy }
+    package func setAccess(_ policy: AccessPolicy) {
+        access = policy
+        topics.withoutLiveConsumers = [:]
+    }
 
     func updatePeers(_ living: LivingPeers, at now: Now) -> Peers.Change { peers.update(living, at: now) }
 }

@@ -77,6 +77,7 @@ final class SubscriptionHandler {
         // more, so the session would otherwise keep those rights forever.
         if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
             context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
+            context.sessions.noteNewRights()
         }
         let selector: Selector
         do throws(Refusal) {

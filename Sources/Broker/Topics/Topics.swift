@@ -30,9 +30,12 @@ package struct Topics {
     package var deliveredThrough: UInt64
     /// The topic creations, changes and deletions that the peers have not confirmed yet.
     var confirmations = TopicConfirmations()
-    /// The topics whose many consumers all read from the log, so that new messages need not be offered to them. An
-    /// entry is valid only while its value equals ``Consumers/version``. A consumer that catches up removes the entry.
-    var allConsumersBehind: [TopicName: UInt64] = [:]
+    /// The topics that have many consumers, none of which takes live messages. Each consumer either reads from the log
+    /// or may not read the topic. So new messages need not be offered to them.
+    ///
+    /// An entry is valid only while its conditions stay the same. A consumer that catches up removes the entry, and a
+    /// new access policy removes all entries.
+    var withoutLiveConsumers: [TopicName: ConsumerConditions] = [:]
 
     package init(deliveredThrough: UInt64 = 0) { self.deliveredThrough = deliveredThrough }
 
@@ -120,6 +123,7 @@ package struct Topics {
         states[topic.rawValue] = nil
         indexes.remove(topic.rawValue, hash: name.shortHash)
         followed.remove(topic)
+        withoutLiveConsumers[name] = nil
         names.remove(name)
         freeIndexes.append(topic)
     }

@@ -1,0 +1,20 @@
+import Model
+
+/// Everything that decides which consumers subscribe to a topic, and which of them may read it. The only exception is
+/// the ``AccessPolicy``.
+///
+/// While these values stay the same, a consumer that may not read the topic cannot gain that right.
+struct ConsumerConditions: Equatable {
+    /// See ``Consumers/version``.
+    private let consumersVersion: UInt64
+    /// See ``Sessions/rightsVersion``.
+    private let rightsVersion: UInt64
+    /// See ``Topics/readDefinition(of:)``.
+    private let definition: TopicDefinition
+
+    init(of topic: TopicIndex, _ consumers: Consumers, _ context: ShardContext) {
+        consumersVersion = consumers.version
+        rightsVersion = context.sessions.rightsVersion
+        definition = context.topics.readDefinition(of: context.topics[topic])
+    }
+}
