@@ -12,6 +12,7 @@ struct DeliveryLagTests {
     private static var settings: ShardSettings {
         var settings = ShardSettings()
         settings.lag.steps = 2_000
+        settings.lag.memorySteps = 8_000
         return settings
     }
 
@@ -96,6 +97,45 @@ struct DeliveryLagTests {
 
     @Test("serves consumers from the log")
     func consumers() { expectPostponed((0..<20).map(openConsumer)) }
+
+    /// Creates the topics `a/0` and so on, and 20 clients with a filter that subscribe to them all.
+    private func subscribeToTopics(count: Int) -> [ConnectionID] {
+        for index in 0..<count { bench.create("a/\(index)") }
+        return subscribe(.follow("a/#", conditions: [.event("new-message")])) { bench.open($0, eve) }
+    }
+
+    @Test("does not let subscribers back in while a burst rotates over several topics")
+    func rotatingTopics() {
+        let clients = subscribeToTopics(count: 20)
+        for number in 0..<4_000 { bench.publish("a/\(number % 20)", "\(number)") }
+        var steps = 0
+        repeat {
+            step()
+            bench.settle()
+            steps += 1
+        } while bench.shard.isBehind
+        // Serving the clients would take 308 steps.
+        #expect(steps < 60)
+        #expect(clients.allSatisfy { received($0).sorted() == Array(0..<4_000) })
+    }
+
+    @Test("keeps subscribers live if each topic has only a few messages")
+    func manyTopics() {
+        let clients = subscribeToTopics(count: 100)
+        for number in 0..<1_000 { bench.publish("a/\(number % 100)", "\(number)") }
+        deliverBacklog()
+        #expect(clients.allSatisfy { received($0) == Array(0..<1_000) })
+    }
+
+    @Test("gives a memory topic more time, whatever other topics cost", arguments: [300, 1_000])
+    func memoryTopic(count: Int) {
+        bench.create("m", durability: .memory)
+        let clients = subscribe(.follow("m", "t", conditions: [.event("new-message")])) { bench.open($0, eve) }
+        for _ in 0..<1_000 { bench.publish("t", "null") }
+        for number in 0..<count { bench.publish("m", "\(number)") }
+        deliverBacklog()
+        #expect(clients.allSatisfy { received($0).count == min(count, 400) })
+    }
 
     @Test("serves a new consumer while all others of its topic are behind")
     func newConsumer() {

@@ -61,7 +61,8 @@ def test_mqtt_subscribers_stay_connected_and_miss_nothing(pair):
         publisher.create(TOPIC)
         clients = [stack.enter_context(closing(mqtt.Client(pair[0]))) for _ in range(300)]
         for client in clients:
-            assert client.subscribe(TOPIC) == 0
+            # With the option No Local, the node serves each client individually.
+            assert client.subscribe(TOPIC, 4) == 0
 
         bursts = flood_until_postponed(publisher, pair[0])
 

@@ -8,8 +8,12 @@ package final class CatchUp {
     private let monitoring: MonitoringHandler
     private let feeds: Feeds
     private var sweeps = FeedSweeps()
-    /// The feeds that were switched to the log because the loop was far behind, and have not started to catch up.
-    private var postponed = Deque<(connection: ConnectionID, topic: TopicIndex)>()
+    /// The feeds that were switched to the log during the loop's current overload (``DeliveryLag``).
+    private var postponed: [(connection: ConnectionID, topic: TopicIndex)] = []
+    /// The local sequence number at which that overload ends.
+    private var postponedUntil: UInt64 = 0
+    /// The feeds whose overload is over, and that have not started to catch up.
+    private var resuming = Deque<(connection: ConnectionID, topic: TopicIndex)>()
 
     package init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
         self.context = context
@@ -211,10 +215,13 @@ package final class CatchUp {
     }
 
     /// Switches the subscribers that are served one by one to the log. Subscribers that share their output stay live.
-    func postponeIndividualFeeds(of topic: TopicIndex, _ turn: inout Turn) {
+    ///
+    /// - Parameter sequence: they start to catch up when the loop has delivered this record. Otherwise they could be
+    ///   live again before the topic's next message.
+    func postponeIndividualFeeds(of topic: TopicIndex, until sequence: UInt64, _ turn: inout Turn) {
         let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
         guard !connections.isEmpty else { return }
-        if postponed.isEmpty { turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause) }
+        if postponed.isEmpty { postponedUntil = sequence }
         turn.countUpdates(connections.count)
         feeds.sendListCursor(topic, &turn)
         for connection in connections {
@@ -225,15 +232,22 @@ package final class CatchUp {
         }
     }
 
+    /// Call this after delivering the records up to a local sequence number.
+    func deliveryAdvanced(to sequence: UInt64, _ turn: inout Turn) {
+        guard !postponed.isEmpty, sequence >= postponedUntil else { return }
+        if resuming.isEmpty { turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause) }
+        resuming += exchange(&postponed, with: [])
+    }
+
     /// Lets postponed feeds start to catch up, as many as fit into one round.
     func resumePostponedFeeds(_ turn: inout Turn) {
         var work = 0
-        while work < FeedSweeps.feedsPerRound, let (connection, topic) = postponed.popFirst() {
+        while work < FeedSweeps.feedsPerRound, let (connection, topic) = resuming.popFirst() {
             work += 1
             guard let sessionIndex = context.sessions.index(of: connection),
                 let feed = context.sessions[sessionIndex].feeds[topic], let reading = feed.reading
             else { continue }
-            // The member of a queue group gets nothing through its feed, so it need not read what it has missed.
+            // Some feeds deliver nothing, such as that of a queue group member. They need not read what they missed.
             if feed.selectors?.count == 1, feed.selectors?[0].acceptsNothing == true, reading.read == nil,
                 !reading.isHeld
             {
@@ -243,7 +257,7 @@ package final class CatchUp {
             work += replayCost(sessionIndex, topic)
             continueCatchUp(sessionIndex, topic, &turn)
         }
-        guard !postponed.isEmpty else { return postponed = [] }
+        guard !resuming.isEmpty else { return resuming = [] }
         turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause)
     }
 

@@ -267,7 +267,10 @@ final class ConsumerSender {
             return 0
         }
         let receivers = consumers.receivers(ofMessageIn: name)
-        let isPostponed = lag.postpones(item.sequence, costing: receivers.count)
+        let isPostponed =
+            item.sequence < lag.overloadEnd
+            && lag.postpones(
+                item.sequence, of: context.topics[topic].definition, costing: receivers.count, context.ledger)
         var skippedCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: message)

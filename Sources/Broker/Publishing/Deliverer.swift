@@ -91,6 +91,7 @@ final class Deliverer: RecordDeliverer {
         let batch = backlog.records
         var touched: [TopicIndex] = []
         var next = backlog.start
+        let costlySteps = context.settings.lag.costlySteps
         while next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last {
             let item = batch[next]
             next += 1
@@ -101,9 +102,8 @@ final class Deliverer: RecordDeliverer {
                 context.topics[topic].definition.generation == message.generation
             else { continue }
             let steps = deliver(item, message, topic, &turn)
-            if steps > 0, next < batch.count || backlog.hasMoreInMailbox {
-                lag.count(steps: steps, of: item.sequence, context.ledger)
-                if lag.postpones(item.sequence, costing: steps) { catchUp.postponeIndividualFeeds(of: topic, &turn) }
+            if steps >= costlySteps, next < batch.count || backlog.hasMoreInMailbox {
+                limitLag(after: item.sequence, topic, steps: steps, &turn)
             }
             if steps > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
@@ -125,6 +125,14 @@ final class Deliverer: RecordDeliverer {
             }
         }
         backlog.advance(to: next)
+        catchUp.deliveryAdvanced(to: isBehind ? context.topics.deliveredThrough : .max, &turn)
+    }
+
+    private func limitLag(after sequence: UInt64, _ topic: TopicIndex, steps: Int, _ turn: inout Turn) {
+        let definition = context.topics[topic].definition
+        lag.count(sequence, of: definition, costing: steps, context.ledger)
+        guard lag.postpones(sequence, of: definition, costing: steps, context.ledger) else { return }
+        catchUp.postponeIndividualFeeds(of: topic, until: lag.overloadEnd, &turn)
     }
 
     /// Delivers one message, and returns the number of steps that this took. See ``DeliveryLag``.

@@ -102,10 +102,15 @@ package struct ShardSettings: Sendable {
     package struct LagSettings: Sendable {
         /// A message is costly if it takes at least this many steps; default 16.
         package var costlySteps = 16
-        /// The most steps that a record should wait for; default 500,000, which take about a third of a second.
+        /// A loop is overloaded if a record waits for this many steps; default 500,000, about a third of a second.
         package var steps = 500_000
-        /// Replaces ``steps`` while the loop's mailbox is filling up; default 65,536. A full mailbox makes the node
-        /// refuse all writes.
+        /// An overloaded loop still delivers this many messages of each topic; default 16. Reading only a few messages
+        /// from the log would cost more than delivering them.
+        package var burstMessages = 16
+        /// An overloaded loop still spends this many steps on the memory topics of each owner; default 2 million.
+        package var memorySteps = 2_000_000
+        /// Replaces ``steps`` and ``memorySteps`` while the loop's mailbox is filling up; default 65,536. A full
+        /// mailbox makes the node refuse all writes.
         package let urgentSteps = 65_536
     }
 

@@ -43,7 +43,10 @@ final class VirtualLoop {
         // Most loops deliver in tiny steps, so that all other inputs also arrive in the middle of a backlog.
         let receiversPerStep = world.randomChance(0.2) ? Int.max : world.randomChance(0.5) ? 1 : 4
         // On these loops, even a short burst switches subscribers to the log.
-        if receiversPerStep == 4 { (settings.lag.costlySteps, settings.lag.steps) = (1, 3) }
+        if receiversPerStep == 4 {
+            (settings.lag.costlySteps, settings.lag.steps) = (1, 3)
+            (settings.lag.burstMessages, settings.lag.memorySteps) = (1, 3)
+        }
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
             location: ShardLocation(
