@@ -66,6 +66,7 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the loop has already scheduled a task that passes the waiting `pages` to the broker.
     private var arePagesDue = false
+    private var queryInbox = QueryInbox()
     private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
     /// The earliest time at which the loop may log another warning that `groupInbox` is full.
     private var nextGroupInboxWarning = MonotonicTime.zero
@@ -311,7 +312,8 @@ package final class FrontLoop {
             }
         } while shard.hasBacklog && !shard.isDeliveryHeld && now.monotonic <= end
         isDelivering = false
-        let isOver = turn.end(at: now.monotonic)
+        // A waiting input may have restarted the turn, so check the time too.
+        let isOver = turn.end(at: now.monotonic) || now.monotonic > end
         if isOver || isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: isOver) }
         return hadRecords
     }
@@ -440,7 +442,28 @@ package final class FrontLoop {
     }
 
     func queried(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
-        afterTopicChanges(bytes: (try? result.get())?.waitingBytes ?? 0) { [self] in processQueryResult(id, result) }
+        let bytes = (try? result.get())?.waitingBytes ?? 0
+        afterTopicChanges(bytes: bytes) { [self] in
+            queryInbox.append(result, of: id, rowBytes: bytes)
+            processQueryResults()
+        }
+    }
+
+    /// Passes the queued query results to the broker. Encoding their rows can be slow. So when the time that
+    /// ``DeliveryTurn`` allows is used up, this method lets the loop check its sockets, and continues afterwards.
+    ///
+    /// Later records may be delivered during such a pause. That is safe, because the broker checks the client's
+    /// permissions when it gets each result.
+    private func processQueryResults() {
+        while let (id, result) = queryInbox.next() {
+            turn.startSlice(at: settings.clock().monotonic)
+            processQueryResult(id, result)
+            guard turn.end(at: settings.clock().monotonic), queryInbox.startPause() else { continue }
+            pause.then {
+                self.queryInbox.endPause()
+                self.processQueryResults()
+            }
+        }
     }
 
     private func processQueryResult(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
