@@ -10,6 +10,17 @@ extension JSONView {
         }
     }
 
+    /// The number of members in an object, including duplicate keys. 0 for other types. Allocates no memory.
+    package var memberCount: Int {
+        guard kind == .object else { return 0 }
+        return walk { walker in
+            var count = 0
+            walker.enter()
+            while walker.nextMember() != nil { count += 1 }
+            return count
+        }
+    }
+
     /// The values of an array in order. Empty for other types.
     ///
     /// Each element takes 32 bytes of memory. For an array such as `[1,2,3]`, which has 2 bytes of text per element,

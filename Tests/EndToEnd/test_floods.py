@@ -337,14 +337,25 @@ def test_one_user_cannot_take_all_room_for_requests(node, connect_client):
         assert refusal.value.code == code
 
 
-def test_a_lenses_row_flattens_a_limited_number_of_bytes(node, connect_client):
-    client = connect_client(node, ANN)
+def lenses_row_of_three_copies(node, client, message):
     client.create("wide")
-    client.publish("wide", {"text": LARGE})
+    client.publish("wide", message)
     with connect(f"{node.url}/environment/e/proxy/api/ws/v2/sql/execute?token={ANN}", max_size=None) as lenses:
         lenses.send(json.dumps({"sql": "SELECT *, *, * FROM wide"}))
         (row,) = [frame["data"]["value"] for frame in map(json.loads, lenses) if frame["type"] == "RECORD"]
+    return row
+
+
+def test_a_lenses_row_flattens_a_limited_number_of_bytes(node, connect_client):
+    row = lenses_row_of_three_copies(node, connect_client(node, ANN), {"text": LARGE})
     assert [type(value) for value in row.values()] == [str, str, dict]
+
+
+def test_a_lenses_row_flattens_a_limited_number_of_fields(node, connect_client):
+    message = {f"f{number}": 0 for number in range(10_000)}
+    row = lenses_row_of_three_copies(node, connect_client(node, ANN), message)
+    assert len(row) == 20_001
+    assert list(row.values())[-1] == message
 
 
 def test_a_sqlatte_client_does_not_change_what_mqtt_clients_receive(node, connect_client):

@@ -132,18 +132,15 @@ struct LensesAnswer {
         writer.key("value")
         let shown = columns.indices.filter { columns[$0].role != .key }
         if shown.count == 1, columns[shown[0]].role == .message { return writer.value(row.values[shown[0]]) }
-        names.startRow()
-        var room = Self.flattenedByteLimit
+        defer { names.endRow() }
+        var budget = FlatteningBudget()
         writer.beginObject()
         for index in shown {
             let (column, value) = (columns[index], row.values[index])
             if column.role == .message {
                 // The column is null if a join found no matching message for this row.
                 if value == .null { continue }
-                if case .json(let bytes) = value, bytes.count <= room, let view = try? JSONView(parsing: bytes),
-                    view.kind == .object
-                {
-                    room -= bytes.count
+                if case .json(let bytes) = value, let view = budget.admit(bytes) {
                     for (key, value) in view.members() {
                         writer.key(names.unique(key, in: index, avoiding: chunk.reservedNames))
                         writer.raw(value.bytes)
@@ -157,9 +154,24 @@ struct LensesAnswer {
         writer.endObject()
     }
 
-    /// How many bytes of messages may be flattened into one result row: 2 MiB. Flattening more would block the event
-    /// loop for too long. A message that does not fit is written as a nested object.
-    private static let flattenedByteLimit = 2 << 20
+    /// Limits the messages that are flattened into one result row to 2 MiB and 20,000 fields. Flattening more would
+    /// block the event loop for too long. A message that does not fit is written as a nested object.
+    private struct FlatteningBudget {
+        private var bytes = 2 << 20
+        private var fields = 20_000
+
+        /// Returns the parsed message if it is an object and fits into the rest of the budget.
+        mutating func admit(_ message: [UInt8]) -> JSONView? {
+            guard message.count <= bytes else { return nil }
+            // Parsing takes time even if the message is not flattened in the end.
+            bytes -= message.count
+            guard let view = try? JSONView(parsing: message), view.kind == .object else { return nil }
+            let count = view.memberCount
+            guard count <= fields else { return nil }
+            fields -= count
+            return view
+        }
+    }
 
     static let noMetadata = Array(#"{"type":"METADATA","data":{"fields":[]}}"#.utf8)
 

@@ -12,7 +12,8 @@ struct LensesFieldNames {
     /// Without it, every row would have to try all 900 names again. It has at most one entry for each reserved name.
     private var shortcuts: [[UInt8]: Int] = [:]
 
-    mutating func startRow() { used = [:] }
+    /// Frees the names of the current row. Call this after each row.
+    mutating func endRow() { used = [:] }
 
     /// Returns `name`, or a numbered name if the row already uses `name` or an earlier column has reserved it.
     mutating func unique(_ name: String, in column: Int, avoiding reserved: ReservedNames) -> String {
