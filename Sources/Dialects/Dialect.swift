@@ -56,7 +56,8 @@ package protocol Dialect: AnyObject {
     var tracksSubscriptions: Bool { get }
 
     /// The approximate size in bytes of the requests and replies that this handler holds. A node that is short of
-    /// memory uses this size to choose which connections to close. Default: 0, for handlers that hold little.
+    /// memory uses this size to choose which connections to close. There is no default, so that no protocol can
+    /// forget to report its memory.
     var heldBytes: Int { get }
 
     /// Whether the handler has buffered client input that it has not translated yet. MQTT does this with the packets
@@ -127,8 +128,6 @@ extension Dialect {
     package var hasCostlyMessages: Bool { false }
 
     package var tracksSubscriptions: Bool { false }
-
-    package var heldBytes: Int { 0 }
 
     package var hasBufferedInput: Bool { false }
 

@@ -100,6 +100,7 @@ struct LensesTests {
         expectNoQuadraticWork { texts = encode(reply, to: request) }
         let value = first == 1 ? #""value":{"x_100001":0,"x_100002":1}"# : #""value":{"x_1":0,"x_100001":1}"#
         #expect(texts.filter { $0.contains(value) }.count == 1_000)
+        #expect((1..<1_024).contains(conversation.heldBytes))
     }
 
     @Test("returns columns as an object, without metadata for aggregates")

@@ -18,6 +18,9 @@ package final class EchoConversation: TranslatingDialect {
 
     package var authenticationGate: AuthenticationGate? { nil }
 
+    /// Always 0, because each message is passed on at once.
+    package var heldBytes: Int { 0 }
+
     package func requests(for text: [UInt8]) -> [Request] { [Self.request(text, Self.text)] }
 
     package func requests(forBinary bytes: [UInt8]) -> [Request]? { [Self.request(bytes, Self.binary)] }

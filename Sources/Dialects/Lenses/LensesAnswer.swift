@@ -19,6 +19,9 @@ struct LensesAnswer {
         self.sendsStats = sendsStats
     }
 
+    /// The approximate memory that stays in use between chunks, in bytes.
+    var heldBytes: Int { names.heldBytes }
+
     mutating func texts(_ chunk: QueryChunk) -> [[UInt8]] {
         id = chunk.figures.id
         var texts: [[UInt8]] = []

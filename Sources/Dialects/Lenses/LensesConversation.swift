@@ -34,6 +34,8 @@ package final class LensesConversation: TranslatingDialect {
 
     package var authenticationGate: AuthenticationGate? { nil }
 
+    package var heldBytes: Int { answer?.heldBytes ?? 0 }
+
     package func requests(for text: [UInt8]) -> [Request] {
         let reference = RequestReference(id: nil, method: "sql")
         guard !hasQuery else {

@@ -11,6 +11,11 @@ struct LensesFieldNames {
     /// Remembers where each series of reserved names ends. If `id_1` to `id_900` are reserved, it maps `id_1` to 901.
     /// Without it, every row would have to try all 900 names again. It has at most one entry for each reserved name.
     private var shortcuts: [[UInt8]: Int] = [:]
+    /// The approximate memory that stays in use between rows, in bytes.
+    private(set) var heldBytes = 0
+
+    /// The approximate memory of one entry in `shortcuts`, without its name, in bytes.
+    private static let shortcutBytes = 96
 
     /// Frees the names of the current row. Call this after each row.
     mutating func endRow() { used = [:] }
@@ -40,7 +45,7 @@ struct LensesFieldNames {
         guard reserved.contains(first) else { return (first, start) }
         var number = shortcuts[first] ?? start
         while reserved.contains(numbered(number)) { number += 1 }
-        shortcuts[first] = number
+        if shortcuts.updateValue(number, forKey: first) == nil { heldBytes += Self.shortcutBytes + first.count }
         return (numbered(number), number)
     }
 }

@@ -37,6 +37,12 @@ package final class RustyDBWatchConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { nil }
 
+    /// Counts about 64 bytes for each partition in the two cursors.
+    package var heldBytes: Int {
+        let startCount: Int = (try? start.get())?.offsets.count ?? 0
+        return (startCount + cursor.offsets.count) * 64
+    }
+
     private static func topic(_ name: String) -> Result<TopicName, Refusal> {
         do throws(TopicNameError) { return .success(try TopicName(name)) } catch {
             return .failure(.invalidMessage(error.description))

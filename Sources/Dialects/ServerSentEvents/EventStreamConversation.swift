@@ -67,6 +67,11 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
 
     package var authenticationGate: AuthenticationGate? { nil }
 
+    package var heldBytes: Int {
+        let filterBytes = filters.count * TopicName.maximumLength
+        return filterBytes + positions.heldBytes + (earlyPositions?.heldBytes ?? 0)
+    }
+
     package func initialRequests() -> [Request] {
         // Subscribe to each topic with a separate command. If one is refused, the error can then name the topic.
         filters.map { filter in

@@ -52,6 +52,9 @@ struct EventStreamPositions {
         self.time = time
     }
 
+    /// The approximate memory of the positions, in bytes. A cursor takes much more memory than its encoded form.
+    var heldBytes: Int { positions.count * 256 + encoded.count * 8 }
+
     /// Converts the starting point `since` into read positions that can be sent to the client as an event id. Returns
     /// nil if an event id cannot express that starting point.
     static func resuming(at since: Command.Since) -> EventStreamPositions? {
