@@ -7,7 +7,8 @@ struct TopicEscapingTests {
         "changes only what Roost forbids",
         arguments: [
             ("a/b c/é", "a/b c/é"), ("dialog#1,2", "dialog%231%2C2"), ("50%/a%20b", "50%/a%20b"), ("%2C", "%252C"),
-            ("é/e\u{301}", "é/e%CC%81"), ("\u{85}+", "%C2%85%2B"),
+            ("é/e\u{301}", "é/e%CC%81"), ("\u{85}+", "%C2%85%2B"), ("q,\u{327}", "q%2C%CC%A7"),
+            ("q#\u{327}", "q%23\u{327}"),
         ])
     func examples(name: String, escaped: String) throws {
         #expect(try TopicName(escaping: name).text == escaped)
@@ -23,6 +24,7 @@ struct TopicEscapingTests {
         for _ in 0..<3_000 {
             let name = (0...random.next() % 9).map { _ in parts.randomElement(using: &random)! }.joined()
             let (topic, bytes) = (try TopicName(escaping: name), Array(name.utf8))
+            try #require(topic.text.isComposed, "seed \(seed): \(name)")
             let earlier = names.updateValue(bytes, forKey: topic) ?? bytes
             try #require(earlier == bytes, "seed \(seed): \(name)")
             try #require(topic.isShortened || Array(topic.unescaped.utf8) == bytes, "seed \(seed): \(name)")

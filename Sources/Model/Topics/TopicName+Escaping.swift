@@ -14,6 +14,14 @@ extension TopicName {
             return
         }
         let whole = Array(name.utf8)
+        let text = Self.escape(whole, includingNonASCII: false)
+        // The last digit of an escape sequence can combine with an accent that follows it: `%2C` and a cedilla make
+        // `%2Ç`. Such a result is not in NFC, and would equal another name. So escape the accents too.
+        try self.init(text.isComposed ? text : Self.escape(whole, includingNonASCII: true))
+    }
+
+    /// Escapes all levels of a name, and shortens the result if it is too long.
+    private static func escape(_ whole: [UInt8], includingNonASCII: Bool) -> String {
         // Escape only the first 256 code points. They alone exceed the maximum length of a topic name, so the rest
         // would be cut off anyway.
         let starts = whole.indices.lazy.filter { !UTF8.isContinuation(whole[$0]) }
@@ -22,7 +30,7 @@ extension TopicName {
         escaped.reserveCapacity(Self.maximumLength + 4)
         while !rest.isEmpty, escaped.count <= Self.maximumLength {
             let level = rest[..<(rest.firstIndex(of: UInt8(ascii: "/")) ?? rest.endIndex)]
-            Self.escape(level: level, into: &escaped)
+            Self.escape(level: level, includingNonASCII: includingNonASCII, into: &escaped)
             rest = rest[level.endIndex...]
             if let separator = rest.popFirst() { escaped.append(separator) }
         }
@@ -31,7 +39,7 @@ extension TopicName {
             while UTF8.isContinuation(escaped[end]) { end -= 1 }
             escaped.replaceSubrange(end..., with: ("%~" + base64URLEncode(Array(sha256(whole).prefix(18)))).utf8)
         }
-        try self.init(String(decoding: escaped, as: UTF8.self))
+        return String(decoding: escaped, as: UTF8.self)
     }
 
     /// The original name that was passed to ``init(escaping:)``. It cannot be restored if ``isShortened`` is true.
@@ -83,8 +91,9 @@ extension TopicName {
 
     /// Escapes one level of a name, and appends the result to `escaped`. Stops early once that array is longer than a
     /// topic name may be.
-    private static func escape(level: ArraySlice<UInt8>, into escaped: inout [UInt8]) {
-        let escapesNonASCII = level.contains { $0 >= 0x80 } && !String(decoding: level, as: UTF8.self).isComposed
+    private static func escape(level: ArraySlice<UInt8>, includingNonASCII: Bool, into escaped: inout [UInt8]) {
+        let escapesNonASCII =
+            includingNonASCII || (level.contains { $0 >= 0x80 } && !String(decoding: level, as: UTF8.self).isComposed)
         var isEscaped = false
         for index in level.indices where escaped.count <= maximumLength {
             let (byte, rest) = (level[index], level[(index + 1)...])
