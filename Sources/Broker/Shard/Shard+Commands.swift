@@ -12,7 +12,8 @@ extension Shard {
     /// - Parameters:
     ///   - mayStopEarly: whether to stop at the first request that must wait. A request must wait if it depends on
     ///     undelivered records (``Prerequisite``). A request that could change a topic must also wait while too many
-    ///     topic changes are pending. If false, a request that depends on undelivered records is refused.
+    ///     topic changes are pending. A second request to authenticate waits too. If false, a request that depends on
+    ///     undelivered records is refused.
     ///   - arrival: the local sequence number of the node's newest record when the requests arrived. The requests do
     ///     not wait for later records. When you retry the requests, pass the same number again.
     /// - Returns: the number of processed requests. It is 0 if the first request must wait.
@@ -25,6 +26,7 @@ extension Shard {
         context.applyTopicChanges(&turn)
         var publishes = PublishBatch()
         var count = 0
+        var hasToken = false
         for (connection, request) in requests {
             if mayStopEarly, context.ledger.hasTopicChangeBacklog, mayChangeTopic(request.command) { break }
             guard let sessionIndex = context.sessions.index(of: connection) else {
@@ -36,6 +38,8 @@ extension Shard {
             if case .publish(let publish) = request.command {
                 if !deliverer.isBehind { known = context.topics.indexWithoutCopying(of: publish.topic) }
             } else {
+                // Verifying a token can take a millisecond, so a second token waits for the next call.
+                if mayStopEarly, case .authenticate = request.command, exchange(&hasToken, with: true) { break }
                 publisher.sequence(&publishes, &turn)
             }
             if known == nil, !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {

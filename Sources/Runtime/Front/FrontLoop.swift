@@ -230,9 +230,10 @@ package final class FrontLoop {
     /// to topics.
     static let topicChangeRetry = TimeAmount.milliseconds(2)
 
-    /// Submits requests in order, and stops at the first one that must wait. A request waits in two cases:
+    /// Submits requests in order, and stops at the first one that must wait. A request waits in three cases:
     /// - This event loop must first deliver earlier records.
     /// - The request may change a topic, and some loop has a long backlog of topic changes.
+    /// - The request has a token to verify, and an earlier one of `requests` had a token too.
     ///
     /// - Parameters:
     ///   - arrival: omit this parameter for new requests. For a retry, pass the sequence number that `postpone`
