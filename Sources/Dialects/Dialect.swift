@@ -106,6 +106,10 @@ package protocol Dialect: AnyObject {
     /// Called when the timer set by ``DialectStep/wake(after:)`` fires. Returns the steps to take.
     func stepsWhenDue() -> [DialectStep]
 
+    /// Does one piece of the work that ``DialectStep/yield`` announced, and returns the steps to take. If work remains,
+    /// the last step is another `yield`.
+    func stepsAfterYield() -> [DialectStep]
+
     /// Returns a binary message to send just before the node closes the connection; nil for none.
     func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]?
 
@@ -151,6 +155,8 @@ extension Dialect {
     }
 
     package func stepsWhenDue() -> [DialectStep] { [] }
+
+    package func stepsAfterYield() -> [DialectStep] { [] }
 
     package func isRevocation(_ request: Request) -> Bool { false }
 

@@ -19,6 +19,9 @@ package enum DialectStep: Sendable {
     case close(code: UInt16, reason: String)
     /// Call ``Dialect/stepsWhenDue()`` after a delay. Cancels any earlier `wake`.
     case wake(after: Duration)
+    /// The handler has expensive work to do. Call ``Dialect/stepsAfterYield()`` as soon as the event loop has time for
+    /// it. Until then, the handler gets only the messages that are already decoded. Must be the last step in its list.
+    case yield
     /// Check a user's password. The reply is the same as for ``Command/authenticate(token:)``.
     indirect case logIn(user: String, password: String, RequestReference)
     /// Stop or resume reading from the client.

@@ -33,7 +33,7 @@ package struct NoOpMessages {
             case .request(let request), .requestOn(_, let request):
                 note(request)
                 hasRequest = true
-            case .logIn: hasRequest = true
+            case .logIn, .yield: hasRequest = true
             case .open, .end, .send, .sendBinary, .close, .wake, .setReading, .updateEncoding: break
             }
         }

@@ -35,4 +35,37 @@ struct CentrifugoConversationTests {
         }
         #expect(codes == [3013])
     }
+
+    @Test("verifies one token per turn, and keeps the order of the commands", arguments: [false, true])
+    func tokensTakeTurns(isSentEarly: Bool) throws {
+        var context = ConversationContext(node: "a", cluster: "c") { WallTime(milliseconds: 0) }
+        context.centrifugo = Authority()
+        let conversation = CentrifugoConversation(context, query: "")
+        var references: [RequestReference] = []
+        /// Returns one word for each step.
+        func record(_ steps: [DialectStep]) -> [String] {
+            steps.compactMap { step in
+                switch step {
+                case .request(let request):
+                    references.append(request.reference)
+                    if case .assume = request.command { return "token" }
+                    return "other"
+                case .yield: return "yield"
+                default: return nil
+                }
+            }
+        }
+        let refresh = #"{"id":2,"refresh":{"token":"a"}}"#
+        let frame = Array([refresh, #"{"id":3,"rpc":{"method":"a"}}"#, refresh].joined(separator: "\n").utf8)
+
+        _ = record(conversation.steps(for: Array(#"{"id":1,"connect":{"token":"a"}}"#.utf8)))
+        let connect = try #require(references.first)
+        var words = isSentEarly ? record(conversation.steps(for: frame)) : []
+        words += record(conversation.steps(for: .authenticated(Principal(user: "", roles: [])), to: connect))
+        if !isSentEarly { words += record(conversation.steps(for: frame)) }
+
+        #expect(words == ["yield"])
+        #expect(record(conversation.stepsAfterYield()) == ["token", "other", "yield"])
+        #expect(record(conversation.stepsAfterYield()) == ["token"])
+    }
 }

@@ -87,6 +87,7 @@ struct CentrifugoRevocationTests {
                 }
                 perform(conversation.steps(for: reply, to: request.reference))
             }
+            if case .yield? = steps.last { perform(conversation.stepsAfterYield()) }
         }
     }
 

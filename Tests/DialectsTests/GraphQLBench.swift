@@ -52,7 +52,8 @@ final class GraphQLBench {
     }
 
     private func record(_ steps: [DialectStep]) -> [String] {
-        steps.compactMap { step in
+        if case .yield? = steps.last { return record(steps.dropLast() + conversation.stepsAfterYield()) }
+        return steps.compactMap { step in
             switch step {
             case .request(let request):
                 requests.append((nil, request))
@@ -68,7 +69,7 @@ final class GraphQLBench {
                 return "end \(branch.rawValue)"
             case .send(let text), .sendBinary(let text): return String(decoding: text, as: UTF8.self)
             case .close(let code, let reason): return "close \(code) \(reason)"
-            case .logIn, .setReading, .updateEncoding: return "\(step)"
+            case .logIn, .setReading, .updateEncoding, .yield: return "\(step)"
             case .wake(let delay): return "wake after \(delay.components.seconds) s"
             }
         }

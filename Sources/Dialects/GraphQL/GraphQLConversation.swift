@@ -1,4 +1,5 @@
 import Broker
+import DequeModule
 import JSON
 import Model
 
@@ -34,6 +35,8 @@ package final class GraphQLConversation: Dialect {
     private var operations: [String: GraphQLOperation] = [:]
     private var lastNumber: UInt32 = 0
     private var numbers: [UInt32: String] = [:]
+    /// The numbers of the operations that have all their replies from the broker, and wait for their turn to continue.
+    private var ready = Deque<UInt32>()
 
     private enum Stage {
         case opened
@@ -174,6 +177,13 @@ package final class GraphQLConversation: Dialect {
         }
     }
 
+    /// Continues the operation that has waited longest.
+    package func stepsAfterYield() -> [DialectStep] {
+        guard let number = ready.popFirst() else { return [] }
+        let steps = numbers[number].map { advance($0) } ?? []
+        return ready.isEmpty ? steps : steps + [.yield]
+    }
+
     private func end(_ id: String) -> [DialectStep] {
         guard let operation = remove(id), operation.source != nil else { return [] }
         return [.end(operation.branch)]
@@ -204,7 +214,9 @@ package final class GraphQLConversation: Dialect {
             guard let index = reference.id.flatMap({ Int(String(decoding: $0, as: UTF8.self)) }),
                 operations[id]?.answer(index, reply) == true
             else { return [] }
-            return advance(id)
+            // Many operations can get their replies at the same moment, so they must not all continue at once.
+            ready.append(number)
+            return ready.count == 1 ? [.yield] : []
         }
         if case .refused(let refusal) = reply { return fail(id, refusal) }
         if let steps = presenceSteps(reply, id) { return steps }

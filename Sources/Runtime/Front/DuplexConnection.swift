@@ -258,6 +258,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             // The client sent an invalid message. Discard the requests that came after it.
             _ = input.removeAllRequests()
             close(code: code, reason)
+        // If nothing may be postponed, the connection is about to close. The adapter's remaining work is then dropped.
+        case .yield: if mayPostpone, continueDialect() { input.postpone(requests: [.step(.yield)]) }
         default: break
         }
     }
@@ -383,7 +385,36 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             dueTimer?.cancel()
             dueTimer = DueTimer(
                 loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) { self.performDueSteps() })
+        case .yield:
+            submit(&requests, mayPostpone: true)
+            continueDialectWhileTimeIsLeft()
         }
+    }
+
+    /// Lets the protocol adapter do the work that it announced with ``DialectStep/yield``. When the event loop runs out
+    /// of time, the rest of the work waits in the ``InputScheduler``.
+    private func continueDialectWhileTimeIsLeft() {
+        var hasWork = true
+        while hasWork, !input.hasPostponedRequests {
+            guard loop.input.runIfTimeIsLeft({ hasWork = continueDialect() }) else { break }
+        }
+        guard hasWork, stage == .open else { return }
+        // Requests that queue up behind this step are new. The arrival of an earlier queue does not apply to them.
+        if !input.hasPostponedRequests { arrival = .max }
+        input.postpone(requests: [.step(.yield)])
+        scheduleTurn()
+    }
+
+    /// Lets the protocol adapter do one piece of its work. Returns whether work remains.
+    private func continueDialect() -> Bool {
+        guard stage == .open else { return false }
+        var steps = dialect.stepsAfterYield()
+        let hasWork = if case .yield? = steps.last { true } else { false }
+        if hasWork { steps.removeLast() }
+        var requests: [(connection: ConnectionID, request: Request)] = []
+        perform(steps, &requests)
+        submit(&requests, mayPostpone: true)
+        return hasWork
     }
 
     private func performDueSteps() {

@@ -109,6 +109,7 @@ final class VirtualConnection {
             case .send(let text), .sendBinary(let text): deliver(text)
             case .close: loop?.afterEffects { _ in self.end() }
             case .logIn, .setReading, .updateEncoding: preconditionFailure("no simulated client speaks MQTT")
+            case .yield: perform(conversation.stepsAfterYield())
             case .wake(let delay):
                 world.after(delay) { [weak self] in
                     guard let self, isOpen else { return }

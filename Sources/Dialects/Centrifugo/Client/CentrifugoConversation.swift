@@ -90,11 +90,45 @@ package final class CentrifugoConversation: Dialect {
 
     private func steps(forFrame frame: [UInt8]) -> [DialectStep] {
         do {
-            for command in try outbox.format.commands(in: frame) { run(command) }
+            for command in try outbox.format.commands(in: frame) { runOrEnqueue(command) }
         } catch {
             outbox.fail(CentrifugoError(.protocolViolation, error.sentence))
         }
         return outbox.drainSteps()
+    }
+
+    /// Runs a new command, unless it must wait for a turn on the event loop. A command with a token always waits,
+    /// because verifying a signature can take a millisecond. Later commands wait behind it.
+    private func runOrEnqueue(_ command: CentrifugoCommand) {
+        if case .inChannel(_, .serverUnsubscribe) = command.action { return run(command) }
+        guard case .connected = stage, !outbox.isClosed, command.hasToken || outbox.isWaitingForTurn else {
+            return run(command)
+        }
+        do throws(CentrifugoError) {
+            try backlog.append(command, waitingFor: nil)
+            outbox.waitForTurn()
+        } catch {
+            outbox.fail(error, id: command.id)
+        }
+    }
+
+    package func stepsAfterYield() -> [DialectStep] {
+        outbox.startTurn()
+        runBacklog(tokenLimit: 1)
+        return outbox.drainSteps()
+    }
+
+    /// Runs the waiting commands that can run now. Verifies at most `tokenLimit` tokens, and asks for another turn if
+    /// there are more.
+    private func runBacklog(tokenLimit: Int = 0) {
+        guard case .connected = stage, !outbox.isWaitingForTurn else { return }
+        var tokenCount = 0
+        while !outbox.isClosed, let (command, topic) = backlog.next(isSettled: isSettled) {
+            if command.hasToken { tokenCount += 1 }
+            guard tokenCount <= tokenLimit else { return outbox.waitForTurn() }
+            backlog.removeFirst(waitingFor: topic)
+            run(command)
+        }
     }
 
     private func run(_ command: CentrifugoCommand) {
@@ -135,7 +169,8 @@ package final class CentrifugoConversation: Dialect {
     /// Once the subscription to `topic` is set up, runs the commands that were waiting for it.
     private func resume(after topic: TopicName) {
         answerConnectIfReady()
-        while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
+        backlog.release(topic)
+        runBacklog()
     }
 
     private func endIfExpired(_ topic: TopicName) {
@@ -244,7 +279,7 @@ package final class CentrifugoConversation: Dialect {
         outbox.reply(.field("connect", 5, .message(sessionFields + fields)), to: id)
         outbox.wake(after: interval)
         subscriptions.startAll(&outbox)
-        while let command = backlog.removeFirst(waitingFor: nil) { run(command) }
+        runBacklog()
     }
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
@@ -348,7 +383,7 @@ package final class CentrifugoConversation: Dialect {
             guard let channel = try? CentrifugoChannel(name, identity.settings) else { return }
             subscriptions.end(channel.topic, .final, &outbox)
         case .inChannel(let name, let action):
-            run(CentrifugoCommand(id: 0, action: .inChannel(name, action), size: payload.count))
+            runOrEnqueue(CentrifugoCommand(id: 0, action: .inChannel(name, action), size: payload.count))
         case .disconnect(let code, let reason): outbox.close(code: code, reason: reason)
         case .expire(let time):
             if let time, time <= clock() { return outbox.fail(CentrifugoError(.connectionExpired)) }

@@ -11,6 +11,12 @@ struct CentrifugoOutbox {
     private var pending: [UInt32: Purpose] = [:]
     private var lastNumber: UInt32 = 0
     private(set) var isClosed = false
+    private var turn = Turn.notNeeded
+
+    /// Tracks the wait for a turn on the event loop. See ``DialectStep/yield``.
+    private enum Turn {
+        case notNeeded, needed, requested
+    }
 
     enum Purpose {
         case connect
@@ -32,8 +38,19 @@ struct CentrifugoOutbox {
 
     mutating func drainSteps() -> [DialectStep] {
         defer { steps = [] }
+        if turn == .needed {
+            steps.append(.yield)
+            turn = .requested
+        }
         return steps
     }
+
+    var isWaitingForTurn: Bool { turn != .notNeeded }
+
+    /// Asks the connection for a turn on the event loop.
+    mutating func waitForTurn() { if turn == .notNeeded { turn = .needed } }
+
+    mutating func startTurn() { turn = .notNeeded }
 
     /// - Parameter purpose: nil if the reply is not needed.
     mutating func request(_ command: Command, for purpose: Purpose? = nil) {

@@ -134,10 +134,12 @@ struct CentrifugoSubscriptions {
 /// for replies, so a command can arrive too early to run.
 struct CentrifugoBacklog {
     /// The waiting commands. Under a topic name are the commands that wait for `subscribe` to that topic. Under nil are
-    /// the commands that wait for `connect`.
+    /// the commands that wait for `connect`, or for a turn on the event loop.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private(set) var bytes = 0
+    /// The topics whose `subscribe` may have finished, so that their commands can run.
+    private var released: [TopicName] = []
 
     /// The limits for the number and total size of waiting commands. A client that exceeds either limit is
     /// disconnected.
@@ -170,10 +172,38 @@ struct CentrifugoBacklog {
         }
     }
 
-    mutating func removeFirst(waitingFor topic: TopicName?) -> CentrifugoCommand? {
-        guard let command = commands[topic]?.removeFirst() else { return nil }
+    /// Notes that the `subscribe` to a topic may have finished.
+    mutating func release(_ topic: TopicName) {
+        if commands[topic] != nil, !released.contains(topic) { released.append(topic) }
+    }
+
+    /// Returns the next command that can run, and the topic that it has waited for. Commands that have waited for a
+    /// topic come first, because they are older than the others.
+    ///
+    /// - Parameter isSettled: returns false if a `subscribe` to the topic is in progress.
+    mutating func next(isSettled: (TopicName) -> Bool) -> (command: CentrifugoCommand, topic: TopicName?)? {
+        while let topic = released.first {
+            if isSettled(topic), let command = commands[topic]?.first { return (command, topic) }
+            released.removeFirst()
+        }
+        guard let command = commands[nil]?.first else { return nil }
+        return (command, nil)
+    }
+
+    mutating func removeFirst(waitingFor topic: TopicName?) {
+        guard let command = commands[topic]?.removeFirst() else { return }
         if commands[topic]?.isEmpty == true { commands[topic] = nil }
         (count, bytes) = (count - 1, bytes - command.size)
-        return command
+    }
+}
+
+extension CentrifugoCommand {
+    /// Whether the command has a token to verify. Ignores `connect`, because a client sends it only once.
+    var hasToken: Bool {
+        switch action {
+        case .refresh(let token), .inChannel(_, .refresh(let token)): !token.isEmpty
+        case .inChannel(_, .subscribe(let request)): !request.token.isEmpty
+        default: false
+        }
     }
 }

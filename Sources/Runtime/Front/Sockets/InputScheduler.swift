@@ -50,9 +50,10 @@ final class InputScheduler {
     @inline(__always)
     func runImmediately(_ work: () -> Int) -> Int? {
         guard immediateTime < Self.immediateLimit.nanoseconds else { return nil }
-        let start = nanoseconds(of: .coarse)
+        let (start, counted) = (nanoseconds(of: .coarse), immediateTime)
         let result = work()
-        let time = nanoseconds(of: .coarse) - start
+        // Leave out the time that a nested call has already counted.
+        let time = nanoseconds(of: .coarse) - start - (immediateTime - counted)
         if time > 0 { countImmediate(time) }
         return result
     }

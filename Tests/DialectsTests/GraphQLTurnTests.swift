@@ -1,0 +1,34 @@
+import Broker
+import Dialects
+import Model
+import Testing
+
+@Suite("GraphQL operations whose replies arrive together")
+struct GraphQLTurnTests {
+    @Test("continue one at a time")
+    func takeTurns() {
+        let conversation = GraphQLBench().initialised().conversation
+        var references: [RequestReference] = []
+        for id in 1...2 {
+            let text = #"{"type":"subscribe","id":"\#(id)","payload":{"query":"{topics{name}}"}}"#
+            for case .request(let request) in conversation.steps(for: Array(text.utf8)) {
+                references.append(request.reference)
+            }
+        }
+        let steps = references.flatMap { conversation.steps(for: .refused(.rateLimited), to: $0) }
+
+        #expect(kinds(of: steps) == ["yield"])
+        #expect(kinds(of: conversation.stepsAfterYield()) == ["send", "send", "yield"])
+        #expect(kinds(of: conversation.stepsAfterYield()) == ["send", "send"])
+    }
+
+    private func kinds(of steps: [DialectStep]) -> [String] {
+        steps.map { step in
+            switch step {
+            case .send: "send"
+            case .yield: "yield"
+            default: "other"
+            }
+        }
+    }
+}
