@@ -532,11 +532,13 @@ package final class FrontLoop {
 
     private func processPresence() {
         while let item = presenceInbox.next() {
+            let now = settings.clock()
             switch item {
-            case .event(let event): shard.presenceChanged([event], at: settings.clock(), into: &effects)
+            case .event(let event): shard.presenceChanged([event], at: now, into: &effects)
             case .list(let id, let result): shard.presenceListed(id, result, into: &effects)
             }
-            let startsPause = presenceInbox.count(notices: effects.count)
+            let time = settings.clock().monotonic - now.monotonic
+            let startsPause = presenceInbox.count(notices: effects.count, foundIn: time)
             executeEffects()
             guard startsPause else { continue }
             pause.then {

@@ -33,9 +33,12 @@ struct PresenceInbox {
 
     /// Adds to the number of notices that were sent since the last pause. Returns true when that number first reaches
     /// the batch size. The caller must then pause, so that the event loop can check its sockets.
-    mutating func count(notices: Int) -> Bool {
+    ///
+    /// - Parameter time: how long the broker took to find the receivers. An event can have thousands of watchers who
+    ///   may not read it, and then causes much work but no notices. So each microsecond counts as at least one notice.
+    mutating func count(notices: Int, foundIn time: Duration) -> Bool {
         guard sentNotices < Self.portion else { return false }
-        sentNotices += notices
+        sentNotices += max(notices, Int(min(time, .seconds(1)) / Duration.microseconds(1)))
         return sentNotices >= Self.portion
     }
 
