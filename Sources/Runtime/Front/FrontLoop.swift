@@ -537,10 +537,10 @@ package final class FrontLoop {
             case .event(let event): shard.presenceChanged([event], at: now, into: &effects)
             case .list(let id, let result): shard.presenceListed(id, result, into: &effects)
             }
-            let time = settings.clock().monotonic - now.monotonic
-            let startsPause = presenceInbox.count(notices: effects.count, foundIn: time)
+            let notices = effects.count
             executeEffects()
-            guard startsPause else { continue }
+            let time = settings.clock().monotonic - now.monotonic
+            guard presenceInbox.count(notices: notices, sentIn: time) else { continue }
             pause.then {
                 self.presenceInbox.endPause()
                 self.processPresence()

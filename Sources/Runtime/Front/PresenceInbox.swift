@@ -34,9 +34,10 @@ struct PresenceInbox {
     /// Adds to the number of notices that were sent since the last pause. Returns true when that number first reaches
     /// the batch size. The caller must then pause, so that the event loop can check its sockets.
     ///
-    /// - Parameter time: how long the broker took to find the receivers. An event can have thousands of watchers who
-    ///   may not read it, and then causes much work but no notices. So each microsecond counts as at least one notice.
-    mutating func count(notices: Int, foundIn time: Duration) -> Bool {
+    /// - Parameter time: how long the loop took to find the receivers and to encode their notices. Each microsecond
+    ///   counts as at least one notice, because few notices can still mean much work. For example, an event can have
+    ///   thousands of watchers who may not read it.
+    mutating func count(notices: Int, sentIn time: Duration) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += max(notices, Int(min(time, .seconds(1)) / Duration.microseconds(1)))
         return sentNotices >= Self.portion
