@@ -534,7 +534,9 @@ package final class FrontLoop {
         while let item = presenceInbox.next() {
             let now = settings.clock()
             switch item {
-            case .event(let event): shard.presenceChanged([event], at: now, into: &effects)
+            case .event(let event):
+                port.typing.release(event)
+                shard.presenceChanged([event], at: now, into: &effects)
             case .list(let id, let result): shard.presenceListed(id, result, into: &effects)
             }
             let notices = effects.count

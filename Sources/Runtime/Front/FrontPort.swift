@@ -16,6 +16,8 @@ package struct FrontPort: Sendable {
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
+    /// Limits the total size of the typing events that wait for this loop.
+    let typing = TypingBudget()
     let fence = DeliveryFence()
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
@@ -80,8 +82,10 @@ package struct FrontPort: Sendable {
     }
 
     /// Tells the loop about presence events from any node: joins, leaves, state changes, and the start or end of
-    /// typing.
-    package func presenceChanged(_ events: [PresenceEvent]) {
+    /// typing. Typing events are dropped if too many already wait for the loop (``TypingBudget``).
+    package func presenceChanged(_ reported: [PresenceEvent]) {
+        let events = typing.admit(reported)
+        guard !events.isEmpty else { return }
         // A new member of a group must get the messages that are published after it has joined.
         guard events.contains(where: { [.groupMember, .sharingConsumer].contains($0.key.scope.kind) }) else {
             return run { $0.presenceChanged(events) }

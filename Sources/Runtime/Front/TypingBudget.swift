@@ -1,0 +1,68 @@
+import Model
+import Synchronization
+
+/// Limits the memory of the typing events that wait for one event loop. Clients on other loops and nodes can cause
+/// these events faster than the loop can send them.
+///
+/// When the budget is used up, the loop skips new typing indicators: it gets neither their start nor their stop. It
+/// always gets the stop of an indicator whose start it got. Otherwise its clients would show the indicator forever.
+/// These stops can exceed the budget, but only by one event for each indicator that is on.
+package final class TypingBudget: Sendable {
+    /// The approximate memory of a queued event in bytes, without its names and its state.
+    private static let eventOverhead = 256
+
+    private let limit: Int
+    private let state = Mutex(State())
+
+    private struct Indicator: Hashable {
+        let node: NodeID
+        let key: PresenceKey
+    }
+
+    private struct State {
+        var waitingBytes = 0
+        /// The indicators that are still on, and whose start was dropped.
+        var skipped: Set<Indicator> = []
+
+        mutating func admit(_ event: PresenceEvent, limit: Int) -> Bool {
+            let indicator = Indicator(node: event.nodeID, key: event.key)
+            let hasRoom = waitingBytes < limit
+            let isAdmitted: Bool
+            switch event.what {
+            case .joined:
+                isAdmitted = hasRoom
+                if !hasRoom { skipped.insert(indicator) }
+            case .updated: isAdmitted = hasRoom && !skipped.contains(indicator)
+            case .left: isAdmitted = skipped.remove(indicator) == nil
+            }
+            if isAdmitted { waitingBytes += TypingBudget.byteCount(of: event) }
+            return isAdmitted
+        }
+    }
+
+    /// - Parameter limit: the size of the budget in bytes. The default is enough for about 15,000 typical events.
+    package init(limit: Int = 4 << 20) { self.limit = limit }
+
+    /// Returns the events that the loop must get, in their order. Only typing events are ever dropped.
+    package func admit(_ events: [PresenceEvent]) -> [PresenceEvent] {
+        guard events.contains(where: { $0.key.scope.kind == .typing }) else { return events }
+        return state.withLock { state in
+            var admitted: [PresenceEvent] = []
+            for event in events {
+                if event.key.scope.kind != .typing || state.admit(event, limit: limit) { admitted.append(event) }
+            }
+            return admitted
+        }
+    }
+
+    /// Call this when the loop takes an admitted event from its queue.
+    package func release(_ event: PresenceEvent) {
+        guard event.key.scope.kind == .typing else { return }
+        state.withLock { $0.waitingBytes -= Self.byteCount(of: event) }
+    }
+
+    private static func byteCount(of event: PresenceEvent) -> Int {
+        let names = event.key.scope.topic.text.utf8.count + event.entry.user.utf8.count
+        return eventOverhead + names + event.entry.state.count
+    }
+}
