@@ -343,7 +343,8 @@ package struct Presence {
             let (rate, now) = (Self.typingRate, turn.now.monotonic)
             let full = TokenBucket(burst: rate.burst, perSecond: rate.perSecond, at: now)
             guard own.count < settings.presence.typingsPerConnection,
-                typingStarts[connection, default: full].tryAcquire(at: now)
+                typingStarts[connection, default: full].tryAcquire(at: now),
+                rates.charge(participant, in: name, at: now)
             else { return false }
         }
         typists[connection, default: Typist(session: session)].topics[name] = turn.now.monotonic

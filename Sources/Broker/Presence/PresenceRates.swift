@@ -2,9 +2,9 @@ import Model
 
 /// Limits how often a client changes its presence, because each change goes to all observers on all nodes.
 ///
-/// Three actions count as a change: leaving a topic, replacing the presence state, and logging in as another user.
-/// Joining a topic and closing the connection do not count, so that many connections of one user can reconnect at the
-/// same time.
+/// Four actions count as a change: leaving a topic, replacing the presence state, starting to type, and logging in as
+/// another user. Joining a topic and closing the connection do not count, so that many connections of one user can
+/// reconnect at the same time.
 ///
 /// A client that has made too many changes can still leave topics, but it cannot join any. This slows down a client
 /// that keeps joining and leaving.

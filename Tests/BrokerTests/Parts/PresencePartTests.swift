@@ -97,6 +97,16 @@ struct PresencePartTests {
         }
     }
 
+    @Test("limits how often a user starts typing, however many connections the user has")
+    func typingFloodOfUser() {
+        var (presence, turn) = (Presence(settings: ShardSettings()), Turn())
+        for index in UInt32(1)...150 { _ = presence.startTyping(room, generation: 1, [], Participant(index), &turn) }
+        #expect(turn.words.count == 100)
+        let continues = presence.startTyping(room, generation: 1, [], Participant(1), &turn)
+        let otherUserStarts = presence.startTyping(room, generation: 1, [], Participant(151, user: "bob"), &turn)
+        #expect(continues && otherUserStarts)
+    }
+
     @Test("tells a connection when a watched topic is occupied, until the connection closes")
     func watchlist() {
         var (presence, turn) = (Presence(settings: ShardSettings()), Turn())
