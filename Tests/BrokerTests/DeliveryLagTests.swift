@@ -11,8 +11,8 @@ struct DeliveryLagTests {
     /// With 20 subscribers, the limit is reached after 100 messages.
     private static var settings: ShardSettings {
         var settings = ShardSettings()
-        settings.lag.steps = 2_000
-        settings.lag.memorySteps = 8_000
+        settings.lag.steps = 10_000
+        settings.lag.memorySteps = 40_000
         return settings
     }
 
@@ -201,7 +201,7 @@ struct DeliveryLagTests {
             bench.settle()
         }
         publish(0..<1_000)
-        #expect(deliverBacklog() < 20)
+        #expect(deliverBacklog() < 60)
         bench.turn()
         // The group itself may read.
         #expect(bench.reads.count <= 1)

@@ -270,7 +270,7 @@ final class ConsumerSender {
         let isPostponed =
             item.sequence < lag.overloadEnd
             && lag.postpones(
-                item.sequence, of: context.topics[topic].definition, costing: receivers.count, context.ledger)
+                item.sequence, of: context.topics[topic].definition, checks: receivers.count, context.ledger)
         var skippedCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: message)
@@ -296,7 +296,7 @@ final class ConsumerSender {
             }
             serve(consumer, &turn)
         }
-        if skippedCount == receivers.count, skippedCount >= context.settings.lag.costlySteps {
+        if skippedCount == receivers.count, skippedCount >= context.settings.lag.costlyChecks {
             let conditions = ConsumerConditions(of: topic, consumers, context)
             context.topics.withoutLiveConsumers[name] = conditions
         }

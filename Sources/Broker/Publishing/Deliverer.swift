@@ -91,7 +91,7 @@ final class Deliverer: RecordDeliverer {
         let batch = backlog.records
         var touched: [TopicIndex] = []
         var next = backlog.start
-        let costlySteps = context.settings.lag.costlySteps
+        let costlyChecks = context.settings.lag.costlyChecks
         while next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last {
             let item = batch[next]
             next += 1
@@ -101,11 +101,13 @@ final class Deliverer: RecordDeliverer {
             guard let message = item.record.message, let topic = context.topics.indexWithoutCopying(of: message.topic),
                 context.topics[topic].definition.generation == message.generation
             else { continue }
-            let steps = deliver(item, message, topic, &turn)
-            if steps >= costlySteps, next < batch.count || backlog.hasMoreInMailbox {
-                limitLag(after: item.sequence, topic, steps: steps, &turn)
+            let deliveredBefore = context.counters[.delivered]
+            let checks = deliver(item, message, topic, &turn)
+            if checks >= costlyChecks, next < batch.count || backlog.hasMoreInMailbox {
+                let deliveries = Int(clamping: context.counters[.delivered] - deliveredBefore)
+                limitLag(after: item.sequence, topic, checks: checks, deliveries: deliveries, &turn)
             }
-            if steps > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
+            if checks > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
                 if next < batch.count, !inspectsAllMessages {
                     next = context.topics.skipUnreadMessages(in: batch, from: next, through: last)
@@ -128,14 +130,16 @@ final class Deliverer: RecordDeliverer {
         catchUp.deliveryAdvanced(to: isBehind ? context.topics.deliveredThrough : .max, &turn)
     }
 
-    private func limitLag(after sequence: UInt64, _ topic: TopicIndex, steps: Int, _ turn: inout Turn) {
+    private func limitLag(after sequence: UInt64, _ topic: TopicIndex, checks: Int, deliveries: Int, _ turn: inout Turn)
+    {
         let definition = context.topics[topic].definition
-        lag.count(sequence, of: definition, costing: steps, context.ledger)
-        guard lag.postpones(sequence, of: definition, costing: steps, context.ledger) else { return }
+        let shared = context.topics[topic].listedCount - feeds.listedBranches(of: topic).count
+        lag.count(sequence, of: definition, checks: checks, sends: max(0, deliveries - shared), context.ledger)
+        guard lag.postpones(sequence, of: definition, checks: checks, context.ledger) else { return }
         catchUp.postponeIndividualFeeds(of: topic, until: lag.overloadEnd, &turn)
     }
 
-    /// Delivers one message, and returns the number of steps that this took. See ``DeliveryLag``.
+    /// Delivers one message, and returns how many subscriptions or conditions it has checked one by one.
     private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
@@ -158,7 +162,7 @@ final class Deliverer: RecordDeliverer {
         context.topics.appendToRecent(item, of: topic, within: context.settings)
         if !groups.isEmpty || context.topics[topic].holdsGroups { groups.offer(item, message, &turn) }
         if context.topics[topic].holdsConsumers { consumerHandler.mergeRecord(item, &turn) }
-        var steps = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, lag, &turn) : 0
+        var checks = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, lag, &turn) : 0
         if item.isLost { return 0 }
         let deliveredBefore = context.counters[.delivered]
         defer {
@@ -173,11 +177,11 @@ final class Deliverer: RecordDeliverer {
                 feeds.sendListCursor(topic, &turn)
                 context.counters[.delivered] += UInt64(context.topics[topic].listedCount)
                 turn.countReceivers(context.topics[topic].listedCount, of: message)
-                steps += feeds.listedBranches(of: topic).count
+                checks += feeds.listedBranches(of: topic).count
                 turn.emit(.fanOut(list, item))
             }
         }
-        guard context.topics[topic].hasSelective else { return steps }
+        guard context.topics[topic].hasSelective else { return checks }
         var selected = SelectedMessage(message)
         for connection in context.topics[topic].selective {
             turn.countReceivers(1, of: message)
@@ -188,7 +192,7 @@ final class Deliverer: RecordDeliverer {
             feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
         }
         turn.countUpdates(selected.checkingCost)
-        return steps
+        return checks
             + max(context.topics[topic].selective.count, selected.checkedSelectorCount, selected.checkedFieldCount)
     }
 

@@ -5,12 +5,14 @@ import Model
 /// A loop delivers all records in one order, so a burst of costly messages delays every client of the loop. Catching up
 /// from the log does not, because the clients take turns.
 ///
-/// Work is counted in *steps*. One step checks a message against one subscription, or sends it to one subscriber that
-/// is served individually. The clock plays no part, so a busy machine changes nothing.
+/// Work is counted in *steps*. Checking a message against a subscription is one step. Sending it to a subscriber that
+/// is served individually adds four more. The clock plays no part, so a busy machine changes nothing.
 ///
 /// To measure the lag, this type marks the newest record, and counts the steps that the loop needs to reach it. If they
 /// exceed the limit, the loop is *overloaded* until it has delivered all records that were waiting at that moment.
 struct DeliveryLag {
+    private static let stepsPerSend = 4
+
     private let limits: ShardSettings.LagSettings
     /// The local sequence number of the marked record.
     private var mark: UInt64 = 0
@@ -26,9 +28,9 @@ struct DeliveryLag {
 
     /// Whether the subscribers of a message must switch to the log.
     ///
-    /// - Parameter steps: the cost of delivering the message.
-    func postpones(_ sequence: UInt64, of topic: TopicDefinition, costing steps: Int, _ ledger: any Ledger) -> Bool {
-        guard sequence < overloadEnd, steps >= limits.costlySteps,
+    /// - Parameter checks: how many checks the message needs.
+    func postpones(_ sequence: UInt64, of topic: TopicDefinition, checks: Int, _ ledger: any Ledger) -> Bool {
+        guard sequence < overloadEnd, checks >= limits.costlyChecks,
             messageCounts[topic.name, default: 0] >= limits.burstMessages
         else { return false }
         // A memory topic keeps few messages, so its subscribers will probably miss some. That is the last resort, and
@@ -37,9 +39,9 @@ struct DeliveryLag {
             || exceeds(limits.memorySteps, with: memorySteps[topic.owner, default: 0], ledger)
     }
 
-    /// Call this after delivering a message, if more records are waiting.
-    mutating func count(_ sequence: UInt64, of topic: TopicDefinition, costing steps: Int, _ ledger: any Ledger) {
-        guard steps >= limits.costlySteps else { return }
+    /// Call this after delivering a costly message, if more records are waiting.
+    mutating func count(_ sequence: UInt64, of topic: TopicDefinition, checks: Int, sends: Int, _ ledger: any Ledger) {
+        let steps = checks + sends * Self.stepsPerSend
         guard sequence >= overloadEnd else {
             messageCounts[topic.name, default: 0] += 1
             if topic.durability == .memory { memorySteps[topic.owner, default: 0] += steps }

@@ -100,9 +100,9 @@ package struct ShardSettings: Sendable {
 
     /// The limits on how far an event loop falls behind with its deliveries, in steps of work. See ``DeliveryLag``.
     package struct LagSettings: Sendable {
-        /// A message is costly if it takes at least this many steps; default 16.
-        package var costlySteps = 16
-        /// A loop is overloaded if a record waits for this many steps; default 500,000, about a third of a second.
+        /// A message is costly if it is checked against at least this many subscriptions; default 16.
+        package var costlyChecks = 16
+        /// A loop is overloaded if a record waits for this many steps; default 500,000. They take 0.2 to 1 s.
         package var steps = 500_000
         /// An overloaded loop still delivers this many messages of each topic; default 16. Reading only a few messages
         /// from the log would cost more than delivering them.

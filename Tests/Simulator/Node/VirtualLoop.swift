@@ -44,7 +44,7 @@ final class VirtualLoop {
         let receiversPerStep = world.randomChance(0.2) ? Int.max : world.randomChance(0.5) ? 1 : 4
         // On these loops, even a short burst switches subscribers to the log.
         if receiversPerStep == 4 {
-            (settings.lag.costlySteps, settings.lag.steps) = (1, 3)
+            (settings.lag.costlyChecks, settings.lag.steps) = (1, 3)
             (settings.lag.burstMessages, settings.lag.memorySteps) = (1, 3)
         }
         shard = Shard(
