@@ -73,6 +73,7 @@ struct DeliveryLagTests {
         #expect(received(bystander) == [7])
         let early = clients.map(received)
         #expect(early.allSatisfy { $0.count < 200 })
+        bench.wait(.milliseconds(100))
         bench.settle()
         publish(1_000..<1_001)
         deliverBacklog()
@@ -102,6 +103,17 @@ struct DeliveryLagTests {
     private func subscribeToTopics(count: Int) -> [ConnectionID] {
         for index in 0..<count { bench.create("a/\(index)") }
         return subscribe(.follow("a/#", conditions: [.event("new-message")])) { bench.open($0, eve) }
+    }
+
+    @Test("does not let consumers back in during a burst")
+    func consumersWait() {
+        let clients = (0..<20).map(openConsumer)
+        publish(0..<1_000)
+        repeat {
+            step()
+            bench.settle()
+        } while bench.shard.isBehind
+        #expect(clients.allSatisfy { received($0).count < 200 })
     }
 
     @Test("does not let subscribers back in while a burst rotates over several topics")
@@ -221,13 +233,15 @@ struct DeliveryLagTests {
                 count = end
             case 1: bench.congest(client)
             case 2, 3: bench.drain(client)
-            case 4, 5: bench.turn()
+            case 4: bench.turn()
+            case 5: bench.wait(.milliseconds(20))
             case 6...9: for _ in 0..<min(bench.reads.count, 10) { bench.answerRead() }
             default: step()
             }
         }
         for client in clients { bench.drain(client) }
         deliverBacklog()
+        bench.wait(.milliseconds(100))
         bench.settle()
         #expect(clients.allSatisfy { received($0) == Array(0..<count) })
     }

@@ -30,6 +30,10 @@ final class ConsumerSender {
     /// The minimum time between two searches for overdue deliveries.
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
+    /// How long a consumer waits before it catches up, if the loop is overloaded (``DeliveryLag``). If it started at
+    /// once, it could be live again before the topic's next message.
+    private static var postponement: Duration { .milliseconds(100) }
+
     /// Sends a consumer as many messages as its client may receive now, and loads more messages to send.
     func serve(_ consumer: Consumer, _ turn: inout Turn) {
         guard consumer.isOpen, context.session(of: consumer).map({ context.sessions[$0].isCongested }) != true else {
@@ -292,7 +296,11 @@ final class ConsumerSender {
                 loader.append(item, to: consumer, &turn)
             } else {
                 consumer.reader.fallBehind(before: item, message, heads: context.topics[topic].heads)
-                if isPostponed { context.counters[.postponements] += 1 }
+                if isPostponed {
+                    context.counters[.postponements] += 1
+                    consumer.retry(after: Self.postponement, &turn)
+                    continue
+                }
             }
             serve(consumer, &turn)
         }
