@@ -30,6 +30,15 @@ struct ClosedSessionTests {
         #expect(Array(bench.lists.values) == [[next]])
     }
 
+    @Test("can be freed without waiting for further turns")
+    func freedAtOnce() {
+        bench.close(client)
+        bench.run { shard, effects in
+            while shard.freeClosedFeeds(into: &effects) {}
+        }
+        #expect(bench.lists.isEmpty && bench.freed == [client])
+    }
+
     @Test("leaves nothing behind if topics and roles change meanwhile")
     func changes() {
         let other = bench.open(1)

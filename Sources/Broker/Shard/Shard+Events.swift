@@ -75,8 +75,16 @@ extension Shard {
     /// lists of receivers. Do not reuse its index before the effect `.freeIndex`.
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
-    /// The last closed connection whose index the shard still keeps. The shard frees the indexes in order.
-    package var lastKeptConnection: ConnectionID? { closedSessions.newest }
+    /// Removes the next feeds of closed sessions now, instead of in a later iteration of the event loop.
+    ///
+    /// - Returns: false if there were none.
+    package func freeClosedFeeds(into effects: inout [ShardEffect]) -> Bool {
+        guard !closedSessions.isEmpty else { return false }
+        var turn = beginTurn(taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        closedSessions.roundIsDue(&turn)
+        return true
+    }
 
     /// Called when the connection's outbound queue exceeds its limit. The session stops getting messages as they
     /// arrive. It catches up from the log instead.

@@ -22,8 +22,8 @@ final class ClosedSessions {
         self.feeds = feeds
     }
 
-    /// The connection of the session that is last in the queue; nil if no closed session has feeds.
-    var newest: ConnectionID? { queue.last.map { context.sessions[$0.session].connection } }
+    /// Whether no closed session has feeds.
+    var isEmpty: Bool { queue.isEmpty }
 
     /// Removes all feeds of a closing session, unless they are too many.
     func removeFewFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {

@@ -186,15 +186,10 @@ package final class FrontLoop {
         for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
     }
 
-    /// Calls `done` when the shard has freed the memory of all sessions that have closed so far, unless the loop stops
-    /// first.
-    func afterFreeingClosedSessions(_ done: @escaping @Sendable () -> Void) {
-        if let last = shard.lastKeptConnection { afterFreeing(last, done) } else { done() }
-    }
-
-    private func afterFreeing(_ connection: ConnectionID, _ done: @escaping @Sendable () -> Void) {
-        guard !isStopping else { return }
-        if shard.keepsIndex(of: connection) { pause.then { self.afterFreeing(connection, done) } } else { done() }
+    /// Frees the memory of all closed sessions without a pause. This can block the loop for seconds, so call it only
+    /// when the node is short of memory.
+    func freeClosedSessions() {
+        while shard.freeClosedFeeds(into: &effects) { executeEffects() }
     }
 
     /// Lets a new session reuse the index of a closed one.

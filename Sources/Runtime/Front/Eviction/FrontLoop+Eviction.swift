@@ -87,9 +87,11 @@ extension FrontLoop {
             }
             if NIODeadline.now() >= end { break }
         }
-        // Wait until the memory is free. Otherwise the guard would close more connections than necessary.
-        if rest.isEmpty { return afterFreeingClosedSessions(done) }
-        pause.then { [rest] in self.evict(rest, then: done) }
+        guard rest.isEmpty else { return pause.then { [rest] in self.evict(rest, then: done) } }
+        // Free the memory first, or the guard would close more connections than necessary. Do it without a pause: the
+        // guard ignores this loop until it has answered, so its clients could fill the memory meanwhile.
+        freeClosedSessions()
+        done()
     }
 
     /// Closes a client's connection if the node is short of memory (see ``BufferGuard``) and much of the client's
