@@ -12,7 +12,7 @@ struct DeliveryLagTests {
     private static var settings: ShardSettings {
         var settings = ShardSettings()
         settings.lag.steps = 10_000
-        settings.lag.memorySteps = 40_000
+        settings.lag.lossySteps = 40_000
         return settings
     }
 
@@ -147,6 +147,38 @@ struct DeliveryLagTests {
         for number in 0..<count { bench.publish("m", "\(number)") }
         deliverBacklog()
         #expect(clients.allSatisfy { received($0).count == min(count, 400) })
+    }
+
+    @Test("postpones only the costly user if a topic keeps little history", arguments: [false, true])
+    func lossyTopic(isInMemory: Bool) {
+        bench.create("m", durability: isInMemory ? .memory : .disk)
+        if !isInMemory {
+            bench.send(
+                .changeTopic(topic("m"), retention: Retention(messages: 10), permission: nil), from: bench.open(99))
+            bench.deliver()
+        }
+        let command = Command.follow("m", conditions: [.event("new-message")])
+        let costly = subscribe(command) { bench.open($0, eve) }
+        let others = subscribe(command) { bench.open(20 + $0, Principal(user: "user\($0)", roles: ["user"])) }
+        for number in 0..<1_000 { bench.publish("m", "\(number)") }
+        deliverBacklog()
+        #expect(costly.allSatisfy { received($0).count < 1_000 })
+        #expect(others.allSatisfy { received($0) == Array(0..<1_000) })
+    }
+
+    @Test("does not postpone a subscriber because of consumers that may not read its topic")
+    func strangers() {
+        bench.create("private", mask: .ownerOnly)
+        for index: UInt32 in 0..<20 {
+            bench.consume(["+"], from: bench.openConsumer(index, as: eve, name: "c\(index)"))
+        }
+        let owner = bench.openConsumer(20, as: Principal(user: "alice", roles: ["user"]))
+        bench.send(.consumer(.subscribe([.init(.init(filter("private")), guarantee: .unacknowledged)])), from: owner)
+        bench.replicateAll()
+        _ = bench.lines(owner)
+        for number in 0..<1_000 { bench.publish("private", "\(number)") }
+        deliverBacklog()
+        #expect(received(owner) == Array(0..<1_000))
     }
 
     @Test("serves a new consumer while all others of its topic are behind")

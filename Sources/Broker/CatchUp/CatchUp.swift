@@ -218,16 +218,20 @@ package final class CatchUp {
     ///
     /// - Parameter sequence: they start to catch up when the loop has delivered this record. Otherwise they could be
     ///   live again before the topic's next message.
-    func postponeIndividualFeeds(of topic: TopicIndex, until sequence: UInt64, _ turn: inout Turn) {
+    func postponeIndividualFeeds(
+        of topic: TopicIndex, _ postponement: Postponement, until sequence: UInt64, _ turn: inout Turn
+    ) {
         let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
-        guard !connections.isEmpty else { return }
+        let chosen = postponement.select(from: connections.compactMap { context.sessions.index(of: $0) }) { index in
+            (context.sessions[index].principal.user, context.sessions[index].feeds[topic]?.selectors?.count ?? 1)
+        }
+        guard !chosen.isEmpty else { return }
         if postponed.isEmpty { postponedUntil = sequence }
-        turn.countUpdates(connections.count)
+        turn.countUpdates(chosen.count)
         feeds.sendListCursor(topic, &turn)
-        for connection in connections {
-            guard let sessionIndex = context.sessions.index(of: connection) else { continue }
+        for sessionIndex in chosen {
             stopLiveDelivery(sessionIndex, topic, &turn)
-            postponed.append((connection, topic))
+            postponed.append((context.sessions[sessionIndex].connection, topic))
             context.counters[.postponements] += 1
         }
     }

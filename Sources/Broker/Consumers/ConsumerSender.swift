@@ -260,7 +260,7 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers a topic's latest message to the consumers of that topic, and returns how many of them it has visited.
+    /// Offers a topic's latest message to the consumers of that topic, and returns how many of them are live and may read it.
     func offerToConsumers(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
     ) -> Int {
@@ -271,10 +271,8 @@ final class ConsumerSender {
             return 0
         }
         let receivers = consumers.receivers(ofMessageIn: name)
-        let isPostponed =
-            item.sequence < lag.overloadEnd
-            && lag.postpones(
-                item.sequence, of: context.topics[topic].definition, checks: receivers.count, context.ledger)
+        let postponed =
+            item.sequence < lag.overloadEnd ? postponedConsumers(among: receivers, item, topic, lag) : []
         var skippedCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: message)
@@ -289,6 +287,7 @@ final class ConsumerSender {
                 continue
             }
             if consumer.reader.hasRead(message.offset, of: partition, in: name) { continue }
+            let isPostponed = !postponed.isEmpty && postponed.contains(consumer.id)
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
             } else if isReadable, !isPostponed, consumer.window.room > 0, !consumer.mustPause(turn) {
@@ -308,7 +307,25 @@ final class ConsumerSender {
             let conditions = ConsumerConditions(of: topic, consumers, context)
             context.topics.withoutLiveConsumers[name] = conditions
         }
-        return receivers.count
+        return receivers.count - skippedCount
+    }
+
+    /// The consumers that must switch to the log. Only those that may read the topic count towards a message's cost.
+    /// Otherwise, a user without any right to the topic could get its subscribers postponed.
+    private func postponedConsumers(
+        among receivers: [Consumer], _ item: Sequenced, _ topic: TopicIndex, _ lag: DeliveryLag
+    ) -> Set<ConsumerID> {
+        let definition = context.topics[topic].definition
+        // Rule out most messages before checking any permissions.
+        guard lag.postponement(item.sequence, of: definition, checks: receivers.count, context.ledger) != nil else {
+            return []
+        }
+        let live = receivers.filter { !$0.reader.isBehind(in: definition.name) && loader.mayRead(topic, $0) }
+        let postponement = lag.postponement(item.sequence, of: definition, checks: live.count, context.ledger)
+        let chosen = postponement?.select(from: live) { consumer in
+            (context.session(of: consumer).map { context.sessions[$0].principal.user } ?? "", 1)
+        }
+        return Set((chosen ?? []).map(\.id))
     }
 
     func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {

@@ -135,8 +135,10 @@ final class Deliverer: RecordDeliverer {
         let definition = context.topics[topic].definition
         let shared = context.topics[topic].listedCount - feeds.listedBranches(of: topic).count
         lag.count(sequence, of: definition, checks: checks, sends: max(0, deliveries - shared), context.ledger)
-        guard lag.postpones(sequence, of: definition, checks: checks, context.ledger) else { return }
-        catchUp.postponeIndividualFeeds(of: topic, until: lag.overloadEnd, &turn)
+        guard let postponement = lag.postponement(sequence, of: definition, checks: checks, context.ledger) else {
+            return
+        }
+        catchUp.postponeIndividualFeeds(of: topic, postponement, until: lag.overloadEnd, &turn)
     }
 
     /// Delivers one message, and returns how many subscriptions or conditions it has checked one by one.

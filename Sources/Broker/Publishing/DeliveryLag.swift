@@ -21,22 +21,23 @@ struct DeliveryLag {
     private(set) var overloadEnd: UInt64 = 0
     /// How many costly messages of each topic the loop has delivered during the overload.
     private var messageCounts: [TopicName: Int] = [:]
-    /// The steps for the memory topics of each owner during the overload.
-    private var memorySteps: [String: Int] = [:]
+    /// The steps for the lossy topics of each owner during the overload.
+    private var lossySteps: [String: Int] = [:]
 
     init(limits: ShardSettings.LagSettings) { self.limits = limits }
 
-    /// Whether the subscribers of a message must switch to the log.
+    /// Which subscribers of a message must switch to the log; nil if none must.
     ///
     /// - Parameter checks: how many checks the message needs.
-    func postpones(_ sequence: UInt64, of topic: TopicDefinition, checks: Int, _ ledger: any Ledger) -> Bool {
+    func postponement(_ sequence: UInt64, of topic: TopicDefinition, checks: Int, _ ledger: any Ledger) -> Postponement?
+    {
         guard sequence < overloadEnd, checks >= limits.costlyChecks,
             messageCounts[topic.name, default: 0] >= limits.burstMessages
-        else { return false }
-        // A memory topic keeps few messages, so its subscribers will probably miss some. That is the last resort, and
-        // another owner's burst must not cause it.
-        return topic.durability == .disk
-            || exceeds(limits.memorySteps, with: memorySteps[topic.owner, default: 0], ledger)
+        else { return nil }
+        guard topic.isLossy else { return .everyone }
+        // Postponed subscribers will probably miss messages. So wait longer, and spare the users who cost little.
+        guard exceeds(limits.lossySteps, with: lossySteps[topic.owner, default: 0], ledger) else { return nil }
+        return .users(withChecks: limits.costlyChecks)
     }
 
     /// Call this after delivering a costly message, if more records are waiting.
@@ -44,12 +45,12 @@ struct DeliveryLag {
         let steps = checks + sends * Self.stepsPerSend
         guard sequence >= overloadEnd else {
             messageCounts[topic.name, default: 0] += 1
-            if topic.durability == .memory { memorySteps[topic.owner, default: 0] += steps }
+            if topic.isLossy { lossySteps[topic.owner, default: 0] += steps }
             return
         }
         if sequence >= mark {
             (mark, stepsSinceMark) = (ledger.lastSequence, 0)
-            (messageCounts, memorySteps) = ([:], [:])
+            (messageCounts, lossySteps) = ([:], [:])
         }
         stepsSinceMark += steps
         if exceeds(limits.steps, with: stepsSinceMark, ledger) { overloadEnd = ledger.lastSequence }
@@ -57,5 +58,32 @@ struct DeliveryLag {
 
     private func exceeds(_ limit: Int, with steps: Int, _ ledger: any Ledger) -> Bool {
         steps >= limit || (steps >= limits.urgentSteps && ledger.isMailboxFilling)
+    }
+}
+
+/// Which subscribers of a topic must switch to the log.
+enum Postponement {
+    case everyone
+    /// The users whose subscriptions need at least this many checks for each message.
+    case users(withChecks: Int)
+
+    /// Returns the subscribers that must switch.
+    ///
+    /// - Parameter cost: returns a subscriber's user, and how many checks the subscriber needs for each message.
+    func select<Subscriber>(from subscribers: [Subscriber], cost: (Subscriber) -> (user: String, checks: Int))
+        -> [Subscriber]
+    {
+        guard case .users(let least) = self else { return subscribers }
+        let totals = Dictionary(subscribers.map(cost).map { ($0.user, $0.checks) }, uniquingKeysWith: +)
+        return subscribers.filter { totals[cost($0).user, default: 0] >= least }
+    }
+}
+
+extension TopicDefinition {
+    /// Whether the topic keeps so little history that a subscriber could miss messages while it catches up.
+    fileprivate var isLossy: Bool {
+        let retention = settings.retention
+        return durability == .memory || retention.messages ?? .max < 1_000_000 || retention.bytes ?? .max < 256 << 20
+            || retention.seconds ?? .max < 3_600
     }
 }
