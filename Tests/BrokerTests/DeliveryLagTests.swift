@@ -12,7 +12,7 @@ struct DeliveryLagTests {
     private static var settings: ShardSettings {
         var settings = ShardSettings()
         settings.lag.steps = 10_000
-        settings.lag.lossySteps = 40_000
+        settings.lag.userSteps = 2_000
         return settings
     }
 
@@ -81,13 +81,9 @@ struct DeliveryLagTests {
         #expect(bench.closes.isEmpty)
     }
 
-    @Test("serves subscribers with filters from the log, whoever they are", arguments: ["one", "many", "anonymous"])
-    func filters(users: String) {
-        expectPostponed(
-            subscribe(filtered) { index in
-                let name = users == "one" ? "eve" : users == "many" ? "eve\(index)" : ""
-                return bench.open(index, Principal(user: name, roles: ["user"]))
-            })
+    @Test("serves the many connections of one user from the log", arguments: ["eve", ""])
+    func filters(user: String) {
+        expectPostponed(subscribe(filtered) { bench.open($0, Principal(user: user, roles: ["user"])) })
     }
 
     @Test("serves the many subscriptions of one connection from the log")
@@ -139,24 +135,26 @@ struct DeliveryLagTests {
         #expect(clients.allSatisfy { received($0) == Array(0..<1_000) })
     }
 
-    @Test("gives a memory topic more time, whatever other topics cost", arguments: [300, 1_000])
-    func memoryTopic(count: Int) {
-        bench.create("m", durability: .memory)
-        let clients = subscribe(.follow("m", "t", conditions: [.event("new-message")])) { bench.open($0, eve) }
-        for _ in 0..<1_000 { bench.publish("t", "null") }
-        for number in 0..<count { bench.publish("m", "\(number)") }
-        deliverBacklog()
-        #expect(clients.allSatisfy { received($0).count == min(count, 400) })
+    @Test("gives the connections of one user more time than one connection with many subscriptions")
+    func twoLimits() {
+        var settings = Self.settings
+        settings.lag.userSteps = 1_000_000
+        let bench = Bench(settings: settings, receiversPerStep: 256)
+        bench.create("t")
+        let connection = bench.open(99, eve)
+        let (branches, clients) = ((0..<20).map { bench.branch($0, of: connection) }, (20..<40).map { bench.open($0) })
+        for session in branches + clients { bench.send(filtered, from: session) }
+        bench.settle()
+        for session in branches + clients { _ = bench.lines(session) }
+        for _ in 0..<1_000 { bench.publish("t", "1") }
+        bench.deliver()
+        #expect(branches.allSatisfy { bench.lines($0).count < 200 })
+        #expect(clients.allSatisfy { bench.lines($0).count == 1_000 })
     }
 
-    @Test("postpones only the costly user if a topic keeps little history", arguments: [false, true])
-    func lossyTopic(isInMemory: Bool) {
-        bench.create("m", durability: isInMemory ? .memory : .disk)
-        if !isInMemory {
-            bench.send(
-                .changeTopic(topic("m"), retention: Retention(messages: 10), permission: nil), from: bench.open(99))
-            bench.deliver()
-        }
+    @Test("keeps users with few subscriptions live", arguments: [TopicDefinition.Durability.disk, .memory])
+    func otherUsers(durability: TopicDefinition.Durability) {
+        bench.create("m", durability: durability)
         let command = Command.follow("m", conditions: [.event("new-message")])
         let costly = subscribe(command) { bench.open($0, eve) }
         let others = subscribe(command) { bench.open(20 + $0, Principal(user: "user\($0)", roles: ["user"])) }
@@ -226,8 +224,9 @@ struct DeliveryLagTests {
         let bench = Bench(receiversPerStep: 256)
         bench.create("t")
         bench.ledger.isMailboxFilling = isFilling
+        let connection = bench.open(100)
         for index: UInt32 in 0..<100 {
-            bench.send(.follow("t", conditions: [.event("never")]), from: bench.open(index))
+            bench.send(.follow("t", conditions: [.event("never")]), from: bench.branch(index, of: connection))
         }
         bench.settle()
         for _ in 0..<1_000 { bench.publish("t", "1") }

@@ -24,10 +24,10 @@ def pair(monkeypatch):
 
 
 def flood_until_postponed(publisher, node):
-    """Publishes bursts of 10,000 messages, each followed by a numbered one. Returns the number of bursts."""
+    """Publishes bursts of 20,000 messages, each followed by a numbered one. Returns the number of bursts."""
     many = {"method": "publish", "attributes": {"topicName": ",".join([TOPIC] * 100), "message": {"number": -1}}}
     for burst in range(20):
-        for _ in range(10):
+        for _ in range(20):
             publisher.send({"method": "batch", "attributes": {"messages": [many] * 10}})
         publisher.publish(TOPIC, {"last": True, "burst": burst})
         if node.metric(POSTPONED) > 0:
@@ -35,7 +35,7 @@ def flood_until_postponed(publisher, node):
     raise AssertionError("the node has switched no subscriber to the log")
 
 
-@pytest.mark.parametrize("wildcards, connections", [(WILDCARDS, 40), ([], 300)], ids=["many filters", "many clients"])
+@pytest.mark.parametrize("wildcards, connections", [(WILDCARDS, 40), ([], 400)], ids=["many filters", "many clients"])
 def test_subscribers_with_filters_stay_connected_and_miss_nothing(pair, wildcards, connections):
     with ExitStack() as stack:
         publisher = stack.enter_context(live(pair[1]))
@@ -69,5 +69,5 @@ def test_mqtt_subscribers_stay_connected_and_miss_nothing(pair):
         for client in clients[1:]:
             client.close()
         for burst in range(bursts):
-            payloads = [clients[0].message().payload for _ in range(10_001)]
+            payloads = [clients[0].message().payload for _ in range(20_001)]
             assert len(set(payloads[:-1])) == 1 and payloads[-1].endswith(b"%d}" % burst)

@@ -214,7 +214,7 @@ package final class CatchUp {
         for sessionIndex in congested { stopLiveDelivery(sessionIndex, topic, &turn) }
     }
 
-    /// Switches the subscribers that are served one by one to the log. Subscribers that share their output stay live.
+    /// Switches the chosen subscribers to the log. Subscribers that share their output stay live.
     ///
     /// - Parameter sequence: they start to catch up when the loop has delivered this record. Otherwise they could be
     ///   live again before the topic's next message.
@@ -222,8 +222,9 @@ package final class CatchUp {
         of topic: TopicIndex, _ postponement: Postponement, until sequence: UInt64, _ turn: inout Turn
     ) {
         let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
-        let chosen = postponement.select(from: connections.compactMap { context.sessions.index(of: $0) }) { index in
-            (context.sessions[index].principal.user, context.sessions[index].feeds[topic]?.selectors?.count ?? 1)
+        let indexes = connections.compactMap { context.sessions.index(of: $0) }
+        let chosen = postponement.select(from: indexes, in: context.sessions) {
+            context.sessions[$0].feeds[topic]?.selectors?.count ?? 1
         }
         guard !chosen.isEmpty else { return }
         if postponed.isEmpty { postponedUntil = sequence }

@@ -260,7 +260,7 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers a topic's latest message to the consumers of that topic, and returns how many of them are live and may read it.
+    /// Offers a topic's latest message to the consumers of that topic, and returns how many it did not skip.
     func offerToConsumers(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
     ) -> Int {
@@ -310,22 +310,19 @@ final class ConsumerSender {
         return receivers.count - skippedCount
     }
 
-    /// The consumers that must switch to the log. Only those that may read the topic count towards a message's cost.
-    /// Otherwise, a user without any right to the topic could get its subscribers postponed.
+    /// The consumers that must switch to the log.
     private func postponedConsumers(
         among receivers: [Consumer], _ item: Sequenced, _ topic: TopicIndex, _ lag: DeliveryLag
     ) -> Set<ConsumerID> {
         let definition = context.topics[topic].definition
-        // Rule out most messages before checking any permissions.
-        guard lag.postponement(item.sequence, of: definition, checks: receivers.count, context.ledger) != nil else {
+        guard let postponement = lag.postponement(item.sequence, of: definition, checks: receivers.count) else {
             return []
         }
         let live = receivers.filter { !$0.reader.isBehind(in: definition.name) && loader.mayRead(topic, $0) }
-        let postponement = lag.postponement(item.sequence, of: definition, checks: live.count, context.ledger)
-        let chosen = postponement?.select(from: live) { consumer in
-            (context.session(of: consumer).map { context.sessions[$0].principal.user } ?? "", 1)
+        let chosen = postponement.select(from: live.compactMap { context.session(of: $0) }, in: context.sessions) { _ in
+            1
         }
-        return Set((chosen ?? []).map(\.id))
+        return Set(chosen.compactMap { consumers[context.sessions[$0].connection]?.id })
     }
 
     func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {

@@ -135,7 +135,7 @@ final class Deliverer: RecordDeliverer {
         let definition = context.topics[topic].definition
         let shared = context.topics[topic].listedCount - feeds.listedBranches(of: topic).count
         lag.count(sequence, of: definition, checks: checks, sends: max(0, deliveries - shared), context.ledger)
-        guard let postponement = lag.postponement(sequence, of: definition, checks: checks, context.ledger) else {
+        guard let postponement = lag.postponement(sequence, of: definition, checks: checks) else {
             return
         }
         catchUp.postponeIndividualFeeds(of: topic, postponement, until: lag.overloadEnd, &turn)

@@ -5,6 +5,10 @@ import Model
 /// A loop delivers all records in one order, so a burst of costly messages delays every client of the loop. Catching up
 /// from the log does not, because the clients take turns.
 ///
+/// But catching up costs several times as much as live delivery, because each subscriber reads and parses each message
+/// for itself. A postponed subscriber of a busy topic may never catch up. So only clients with many subscriptions to
+/// the topic are postponed.
+///
 /// Work is counted in *steps*. Checking a message against a subscription is one step. Sending it to a subscriber that
 /// is served individually adds four more. The clock plays no part, so a busy machine changes nothing.
 ///
@@ -21,23 +25,20 @@ struct DeliveryLag {
     private(set) var overloadEnd: UInt64 = 0
     /// How many costly messages of each topic the loop has delivered during the overload.
     private var messageCounts: [TopicName: Int] = [:]
-    /// The steps for the lossy topics of each owner during the overload.
-    private var lossySteps: [String: Int] = [:]
+    /// The steps for the topics of each owner during the overload.
+    private var ownerSteps: [String: Int] = [:]
 
     init(limits: ShardSettings.LagSettings) { self.limits = limits }
 
     /// Which subscribers of a message must switch to the log; nil if none must.
     ///
     /// - Parameter checks: how many checks the message needs.
-    func postponement(_ sequence: UInt64, of topic: TopicDefinition, checks: Int, _ ledger: any Ledger) -> Postponement?
-    {
-        guard sequence < overloadEnd, checks >= limits.costlyChecks,
-            messageCounts[topic.name, default: 0] >= limits.burstMessages
-        else { return nil }
-        guard topic.isLossy else { return .everyone }
-        // Postponed subscribers will probably miss messages. So wait longer, and spare the users who cost little.
-        guard exceeds(limits.lossySteps, with: lossySteps[topic.owner, default: 0], ledger) else { return nil }
-        return .users(withChecks: limits.costlyChecks)
+    func postponement(_ sequence: UInt64, of topic: TopicDefinition, checks: Int) -> Postponement? {
+        guard sequence < overloadEnd, checks >= limits.costlyChecks else { return nil }
+        // Choosing the subscribers is costly too, so do not do it for every message.
+        guard let count = messageCounts[topic.name], count.isMultiple(of: limits.burstMessages) else { return nil }
+        return ownerSteps[topic.owner, default: 0] >= limits.userSteps
+            ? .users(withChecks: limits.costlyChecks) : .connections(withChecks: limits.costlyChecks)
     }
 
     /// Call this after delivering a costly message, if more records are waiting.
@@ -45,45 +46,40 @@ struct DeliveryLag {
         let steps = checks + sends * Self.stepsPerSend
         guard sequence >= overloadEnd else {
             messageCounts[topic.name, default: 0] += 1
-            if topic.isLossy { lossySteps[topic.owner, default: 0] += steps }
+            ownerSteps[topic.owner, default: 0] += steps
             return
         }
         if sequence >= mark {
             (mark, stepsSinceMark) = (ledger.lastSequence, 0)
-            (messageCounts, lossySteps) = ([:], [:])
+            (messageCounts, ownerSteps) = ([:], [:])
         }
         stepsSinceMark += steps
-        if exceeds(limits.steps, with: stepsSinceMark, ledger) { overloadEnd = ledger.lastSequence }
-    }
-
-    private func exceeds(_ limit: Int, with steps: Int, _ ledger: any Ledger) -> Bool {
-        steps >= limit || (steps >= limits.urgentSteps && ledger.isMailboxFilling)
+        if stepsSinceMark >= limits.steps || (stepsSinceMark >= limits.urgentSteps && ledger.isMailboxFilling) {
+            overloadEnd = ledger.lastSequence
+        }
     }
 }
 
 /// Which subscribers of a topic must switch to the log.
 enum Postponement {
-    case everyone
+    /// The connections whose subscriptions need at least this many checks for each message.
+    case connections(withChecks: Int)
     /// The users whose subscriptions need at least this many checks for each message.
     case users(withChecks: Int)
 
-    /// Returns the subscribers that must switch.
+    /// Returns the sessions that must switch.
     ///
-    /// - Parameter cost: returns a subscriber's user, and how many checks the subscriber needs for each message.
-    func select<Subscriber>(from subscribers: [Subscriber], cost: (Subscriber) -> (user: String, checks: Int))
-        -> [Subscriber]
-    {
-        guard case .users(let least) = self else { return subscribers }
-        let totals = Dictionary(subscribers.map(cost).map { ($0.user, $0.checks) }, uniquingKeysWith: +)
-        return subscribers.filter { totals[cost($0).user, default: 0] >= least }
-    }
-}
-
-extension TopicDefinition {
-    /// Whether the topic keeps so little history that a subscriber could miss messages while it catches up.
-    fileprivate var isLossy: Bool {
-        let retention = settings.retention
-        return durability == .memory || retention.messages ?? .max < 1_000_000 || retention.bytes ?? .max < 256 << 20
-            || retention.seconds ?? .max < 3_600
+    /// - Parameter checks: returns how many checks a session needs for each message.
+    func select(from indexes: [SessionIndex], in sessions: Sessions, checks: (SessionIndex) -> Int) -> [SessionIndex] {
+        func select<Key: Hashable>(by key: (SessionIndex) -> Key, reaching least: Int) -> [SessionIndex] {
+            var totals: [Key: Int] = [:]
+            for index in indexes { totals[key(index), default: 0] += checks(index) }
+            return indexes.filter { totals[key($0), default: 0] >= least }
+        }
+        switch self {
+        case .connections(let least):
+            return select(by: { sessions[$0].root ?? sessions[$0].connection }, reaching: least)
+        case .users(let least): return select(by: { sessions[$0].principal.user }, reaching: least)
+        }
     }
 }

@@ -107,11 +107,11 @@ package struct ShardSettings: Sendable {
         /// An overloaded loop still delivers this many messages of each topic; default 16. Reading only a few messages
         /// from the log would cost more than delivering them.
         package var burstMessages = 16
-        /// An overloaded loop still spends this many steps on the lossy topics of each owner; default 2 million.
-        /// A topic is lossy if it keeps little history, as a memory topic does.
-        package var lossySteps = 2_000_000
-        /// Replaces ``steps`` and ``lossySteps`` while the loop's mailbox is filling up; default 65,536. A full
-        /// mailbox makes the node refuse all writes.
+        /// After this many more steps for the topics of one owner, an overloaded loop also postpones users with many
+        /// connections; default 4 million.
+        package var userSteps = 4_000_000
+        /// Replaces ``steps`` while the loop's mailbox is filling up; default 65,536. A full mailbox makes the node
+        /// refuse all writes.
         package let urgentSteps = 65_536
     }
 

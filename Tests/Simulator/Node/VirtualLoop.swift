@@ -45,7 +45,7 @@ final class VirtualLoop {
         // On these loops, even a short burst switches subscribers to the log.
         if receiversPerStep == 4 {
             (settings.lag.costlyChecks, settings.lag.steps) = (1, 3)
-            (settings.lag.burstMessages, settings.lag.lossySteps) = (1, 3)
+            (settings.lag.burstMessages, settings.lag.userSteps) = (1, 3)
         }
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
