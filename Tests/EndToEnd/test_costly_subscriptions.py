@@ -6,13 +6,14 @@ from contextlib import ExitStack, closing
 import pytest
 
 import mqtt
-from cluster import Cluster
+from cluster import Cluster, eventually
 from live import live
 
 TOPIC = "a/a/a/a"
 # All these wildcards match the topic.
 WILDCARDS = ["/".join(levels) for levels in itertools.product("+a", repeat=4)][:-1]
 POSTPONED = "roost_postponed_subscribers_total"
+BURSTS, BURST_MESSAGES = 4, 20_000
 
 
 @pytest.fixture
@@ -24,15 +25,14 @@ def pair(monkeypatch):
 
 
 def flood_until_postponed(publisher, node):
-    """Publishes bursts of 20,000 messages, each followed by a numbered one. Returns the number of bursts."""
+    """Publishes the bursts, each followed by a numbered message. Waits until `node` switches subscribers to the log."""
     many = {"method": "publish", "attributes": {"topicName": ",".join([TOPIC] * 100), "message": {"number": -1}}}
-    for burst in range(20):
-        for _ in range(20):
+    for burst in range(BURSTS):
+        for _ in range(BURST_MESSAGES // 1000):
             publisher.send({"method": "batch", "attributes": {"messages": [many] * 10}})
         publisher.publish(TOPIC, {"last": True, "burst": burst})
-        if node.metric(POSTPONED) > 0:
-            return burst + 1
-    raise AssertionError("the node has switched no subscriber to the log")
+    # The publisher does not wait for the other node, which is now far behind.
+    eventually("the node switches subscribers to the log", lambda: node.metric(POSTPONED) > 0, limit=120)
 
 
 @pytest.mark.parametrize("wildcards, connections", [(WILDCARDS, 40), ([], 400)], ids=["many filters", "many clients"])
@@ -46,13 +46,13 @@ def test_subscribers_with_filters_stay_connected_and_miss_nothing(pair, wildcard
             for number, wildcard in enumerate(wildcards):
                 client.subscribe(wildcard, filters={"number": number})
 
-        bursts = flood_until_postponed(publisher, pair[0])
+        flood_until_postponed(publisher, pair[0])
 
         for client in clients[3:]:
             client.close()
-        publisher.publish(TOPIC, {"last": True, "burst": bursts})
+        publisher.publish(TOPIC, {"last": True, "burst": BURSTS})
         for client in clients[:3]:
-            assert [event["data"]["burst"] for event in client.take(bursts + 1)] == list(range(bursts + 1))
+            assert [event["data"]["burst"] for event in client.take(BURSTS + 1)] == list(range(BURSTS + 1))
 
 
 def test_mqtt_subscribers_stay_connected_and_miss_nothing(pair):
@@ -64,10 +64,10 @@ def test_mqtt_subscribers_stay_connected_and_miss_nothing(pair):
             # With the option No Local, the node serves each client individually.
             assert client.subscribe(TOPIC, 4) == 0
 
-        bursts = flood_until_postponed(publisher, pair[0])
+        flood_until_postponed(publisher, pair[0])
 
         for client in clients[1:]:
             client.close()
-        for burst in range(bursts):
-            payloads = [clients[0].message().payload for _ in range(20_001)]
+        for burst in range(BURSTS):
+            payloads = [clients[0].message().payload for _ in range(BURST_MESSAGES + 1)]
             assert len(set(payloads[:-1])) == 1 and payloads[-1].endswith(b"%d}" % burst)
