@@ -44,7 +44,9 @@ extension FrontLoop {
         case .confirmSending: services.afterSending { [port] in port.run { $0.sendingConfirmed() } }
         case .presence(let id, let topic, let limit):
             enqueue(id, as: .presenceList) { [services, port] in
-                services.presence(of: topic, limit: limit) { result in port.run { $0.presenceListed(id, result) } }
+                services.presence(of: topic, limit: limit) { result in
+                    port.run { $0.presenceListed(id, of: topic, result) }
+                }
             }
         case .hold(let connection): client(connection)?.pauseReading()
         case .release(let connection): client(connection)?.resumeReading()

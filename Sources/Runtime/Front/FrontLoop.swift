@@ -523,6 +523,7 @@ package final class FrontLoop {
         shard.presenceChanged(routing, at: settings.clock(), into: &effects)
         executeEffects()
         processPresence()
+        presenceInbox.compactIfLong(subscribers: shard.occupiedTopics)
     }
 
     private func processPresence() {
@@ -532,7 +533,7 @@ package final class FrontLoop {
             case .event(let event):
                 port.typing.release(event)
                 shard.presenceChanged([event], at: now, into: &effects)
-            case .list(let id, let result): shard.presenceListed(id, result, into: &effects)
+            case .list(let id, _, let result): shard.presenceListed(id, result, into: &effects)
             }
             let notices = effects.count
             executeEffects()
@@ -543,6 +544,7 @@ package final class FrontLoop {
                 self.processPresence()
             }
         }
+        jobs.setPresenceListsPaused(!presenceInbox.hasRoomForLists)
     }
 
     /// Starts this loop's part of the broker (the shard). Call it once the loop can receive messages.
@@ -643,10 +645,10 @@ package final class FrontLoop {
         }
     }
 
-    func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
+    func presenceListed(_ id: ReadID, of topic: TopicName, _ result: Result<PresenceList, Refusal>) {
         afterTopicChanges { [self] in
             jobs.jobEnded(id, as: .presenceList)
-            presenceInbox.append(.list(id, result))
+            presenceInbox.append(.list(id, topic, result))
             processPresence()
         }
     }

@@ -6,29 +6,65 @@ import Model
 ///
 /// Each event causes one notice for every client that watches the topic's presence, so a burst of joins can cause
 /// millions of notices. The loop sends the notices in batches, and pauses between batches to check its sockets.
-struct PresenceInbox {
-    enum Item {
+///
+/// Clients can cause events faster than the loop sends them. The queue is then compacted (``PresenceCompaction``), so
+/// that its length depends on the number of members, and not on how often they come and go.
+package struct PresenceInbox {
+    package enum Item {
         case event(PresenceEvent)
         /// The answer to a request for the clients that are present in a topic. It waits in the same queue as the
         /// presence events, so that a client never gets it before older events.
-        case list(ReadID, Result<PresenceList, Refusal>)
+        case list(ReadID, TopicName, Result<PresenceList, Refusal>)
     }
 
     /// How many presence notifications the event loop sends before it pauses to check its sockets.
     private static let portion = 4_096
-    /// When this many items are waiting, the loop keeps sending them without a pause. It does not read its sockets
-    /// meanwhile, so its clients cannot add more items.
-    private static let limit = 100_000
+    /// A shorter queue is never compacted, so its clients get every event.
+    private static let compactionThreshold = 4_096
+    /// The queue is full at this size. Each item counts as one, and so does each member in a list.
+    private static let limit = 50_000
 
     private var items = Deque<Item>()
     private var sentNotices = 0
+    /// The lowest number of items since the last compaction.
+    private var lowestCount = 0
+    private var listCount = 0
+    private var listedMembers = 0
 
-    mutating func append(_ item: Item) { items.append(item) }
+    package init() {}
+
+    /// Whether the loop may look up more member lists. A waiting list needs memory, and it keeps the events around it
+    /// from cancelling each other. So a full queue must first send the lists that it has.
+    package var hasRoomForLists: Bool { listCount == 0 || items.count + listedMembers < Self.limit }
+
+    package mutating func append(_ item: Item) {
+        items.append(item)
+        countList(item, times: 1)
+    }
 
     /// Removes and returns the oldest item. Returns nil if there is none, or if the loop must first pause to check its
     /// sockets.
-    mutating func next() -> Item? {
-        sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
+    package mutating func next() -> Item? {
+        guard sentNotices < Self.portion, let item = items.popFirst() else { return nil }
+        lowestCount = min(lowestCount, items.count)
+        countList(item, times: -1)
+        return item
+    }
+
+    private mutating func countList(_ item: Item, times: Int) {
+        guard case .list(_, _, let result) = item else { return }
+        listCount += times
+        if case .success(let list) = result { listedMembers += times * list.members.count }
+    }
+
+    /// Removes the events that later events undo or replace. It does so only when the queue is long and has doubled, so
+    /// the average work for each event is constant.
+    ///
+    /// - Parameter subscribers: the subscriber counts that the loop has already applied, without those that are 0.
+    package mutating func compactIfLong(subscribers: [TopicName: Int]) {
+        guard items.count >= max(Self.compactionThreshold, 2 * lowestCount) else { return }
+        items = PresenceCompaction.compact(items, subscribers: subscribers)
+        lowestCount = items.count
     }
 
     /// Adds to the number of notices that were sent since the last pause. Returns true when that number first reaches
@@ -37,11 +73,11 @@ struct PresenceInbox {
     /// - Parameter time: how long the loop took to find the receivers and to encode their notices. Each microsecond
     ///   counts as at least one notice, because few notices can still mean much work. For example, an event can have
     ///   thousands of watchers who may not read it.
-    mutating func count(notices: Int, sentIn time: Duration) -> Bool {
+    package mutating func count(notices: Int, sentIn time: Duration) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += max(notices, Int(min(time, .seconds(1)) / Duration.microseconds(1)))
         return sentNotices >= Self.portion
     }
 
-    mutating func endPause() { sentNotices = 0 }
+    package mutating func endPause() { sentNotices = 0 }
 }

@@ -67,6 +67,9 @@ package struct ServiceQueues {
 
     package mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }
 
+    /// Pauses or resumes the lookups of presence lists. Lookups that have already started continue.
+    package mutating func setPresenceListsPaused(_ isPaused: Bool) { presenceLists.setPaused(isPaused) }
+
     /// Drops the waiting jobs of a closed session, and returns their ids.
     package mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
         var ids = logReads.removeWaiting(of: connection)

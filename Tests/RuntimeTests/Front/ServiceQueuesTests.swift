@@ -17,13 +17,16 @@ final class ServiceQueuesTests {
 
     private func session(_ index: UInt32) -> ConnectionID { ConnectionID(index: index, generation: 1) }
 
-    /// Adds a read, and returns the number of the read that it has replaced.
+    /// Adds a job, and returns the number of the job that it has replaced.
     @discardableResult
-    private func add(_ number: UInt64, of index: UInt32, root: UInt32, isForConsumer: Bool = false) -> UInt64? {
+    private func add(
+        _ number: UInt64, of index: UInt32, root: UInt32, as kind: ServiceQueues.Kind = .logRead,
+        isForConsumer: Bool = false
+    ) -> UInt64? {
         let job = ServiceQueues.Job(ReadID(rawValue: number), isForConsumer: isForConsumer) { [unowned self] in
             started.append(number)
         }
-        return queues.add(job, as: .logRead, of: session(index), root: session(root))?.rawValue
+        return queues.add(job, as: kind, of: session(index), root: session(root))?.rawValue
     }
 
     private func close(_ index: UInt32) -> [UInt64] { queues.removeWaiting(of: session(index)).map(\.rawValue) }
@@ -53,6 +56,19 @@ final class ServiceQueuesTests {
         #expect(close(3) == [3])
         resume()
         #expect(started == [2, 90, 4, 91])
+    }
+
+    @Test("keeps running while presence lists are paused, and starts the waiting lists afterwards")
+    func pausedLists() {
+        resume()
+        add(1, of: 0, root: 0, as: .presenceList)
+        queues.setPresenceListsPaused(true)
+        for number: UInt64 in [2, 3] { add(number, of: 0, root: 0, as: .presenceList) }
+        add(4, of: 0, root: 0)
+        queues.jobEnded(ReadID(rawValue: 1), as: .presenceList)
+        #expect(started == [1, 4])
+        queues.setPresenceListsPaused(false)
+        #expect(started == [1, 4, 2, 3])
     }
 
     @Test("keeps only the latest read for the consumer of a session")

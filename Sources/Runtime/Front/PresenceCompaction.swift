@@ -1,0 +1,125 @@
+import DequeModule
+import Model
+
+/// Shortens the queue of a ``PresenceInbox`` by removing the events that later events undo or replace. Clients that get
+/// the shorter queue end up with the same members, users and counts.
+///
+/// A client applies events to the member list that it has received. So two events never cancel each other if a list of
+/// their topic waits between them. Typing events stay as they are, because ``TypingBudget`` limits them.
+struct PresenceCompaction {
+    /// The queue. A removed item is nil, so that positions do not change.
+    private var items: [PresenceInbox.Item?]
+    /// The removed joins and leaves, by position. `difference` is what the event added to its topic's member count.
+    private var removedMembers: [Int: (topic: TopicName, difference: Int)] = [:]
+
+    private struct Member: Hashable {
+        let node: NodeID
+        let connection: String
+    }
+
+    /// The positions of a member's events that a later event may still undo or replace.
+    private struct Pending {
+        var join: Int?
+        var update: Int?
+    }
+
+    private init(items: [PresenceInbox.Item?]) { self.items = items }
+
+    /// - Parameter subscribers: the subscriber counts that the loop has already applied, without those that are 0.
+    static func compact(
+        _ items: Deque<PresenceInbox.Item>, subscribers: [TopicName: Int]
+    ) -> Deque<PresenceInbox.Item> {
+        var compaction = PresenceCompaction(items: items.map { $0 })
+        compaction.cancelUserChanges()
+        compaction.cancelMemberChanges()
+        compaction.correctMemberCounts()
+        compaction.mergeSubscriberCounts(applied: subscribers)
+        return Deque(compaction.items.compactMap { $0 })
+    }
+
+    private func event(at position: Int, of kind: PresenceScope.Kind) -> PresenceEvent? {
+        guard case .event(let event)? = items[position], event.key.scope.kind == kind else { return nil }
+        return event
+    }
+
+    /// Pusher clients see users instead of connections. This step cancels a user's arrival against the user's next
+    /// departure. The two can belong to different connections, so the events stay and only their `isNewUser`
+    /// and `departedUser` are cleared.
+    private mutating func cancelUserChanges() {
+        var arrivals: [TopicName: [String: Int]] = [:]
+        for position in items.indices {
+            if case .list(_, let topic, _)? = items[position] { arrivals[topic] = nil }
+            guard let change = event(at: position, of: .member) else { continue }
+            let topic = change.key.scope.topic
+            if let user = change.departedUser, let start = arrivals[topic]?.removeValue(forKey: user),
+                let arrival = event(at: start, of: .member)
+            {
+                items[start] = .event(arrival.with(isNewUser: false, departedUser: arrival.departedUser))
+                items[position] = .event(change.with(isNewUser: change.isNewUser, departedUser: nil))
+            }
+            if change.isNewUser { arrivals[topic, default: [:]][change.entry.user] = position }
+        }
+    }
+
+    /// Cancels a member's join against its leave, and removes each update that the member's next event replaces.
+    private mutating func cancelMemberChanges() {
+        var members: [TopicName: [Member: Pending]] = [:]
+        for position in items.indices {
+            if case .list(_, let topic, _)? = items[position] { members[topic] = nil }
+            guard let change = event(at: position, of: .member) else { continue }
+            let topic = change.key.scope.topic
+            let member = Member(node: change.nodeID, connection: change.key.connection)
+            let pending = members[topic]?.removeValue(forKey: member)
+            if let update = pending?.update { items[update] = nil }
+            // An event that still adds or removes a user must stay. So must the join before it.
+            guard !change.isNewUser, change.departedUser == nil else { continue }
+            switch change.what {
+            case .joined: members[topic, default: [:]][member] = Pending(join: position)
+            case .updated: members[topic, default: [:]][member] = Pending(join: pending?.join, update: position)
+            case .left:
+                guard let join = pending?.join else { continue }
+                items[join] = nil
+                items[position] = nil
+                removedMembers[join] = (topic, 1)
+                removedMembers[position] = (topic, -1)
+            }
+        }
+    }
+
+    /// Subtracts the removed members from the counts in the remaining events. The count decides whether clients get the
+    /// event or only the number of members, so it must match the events that they get.
+    private mutating func correctMemberCounts() {
+        var hidden: [TopicName: Int] = [:]
+        for position in items.indices {
+            if let removed = removedMembers[position] { hidden[removed.topic, default: 0] += removed.difference }
+            guard let change = event(at: position, of: .member), let surplus = hidden[change.key.scope.topic] else {
+                continue
+            }
+            let count = max(0, change.count - surplus)
+            items[position] = .event(
+                change.with(count: count, isNewUser: change.isNewUser, departedUser: change.departedUser))
+        }
+    }
+
+    /// Keeps only the newest subscriber count of each topic. It moves to the position of the oldest one, so that it
+    /// still comes before the joins of these subscribers. No count remains for a topic that starts and ends at 0.
+    private mutating func mergeSubscriberCounts(applied: [TopicName: Int]) {
+        var oldest: [TopicName: Int] = [:]
+        for position in items.indices {
+            guard let change = event(at: position, of: .subscribers) else { continue }
+            let topic = change.key.scope.topic
+            let target = oldest[topic] ?? position
+            oldest[topic] = target
+            items[position] = nil
+            items[target] = change.count == 0 && applied[topic] == nil ? nil : .event(change)
+        }
+    }
+}
+
+extension PresenceEvent {
+    fileprivate func with(count: Int? = nil, isNewUser: Bool, departedUser: String?) -> PresenceEvent {
+        PresenceEvent(
+            what, key, entry, node: node, id: nodeID, count: count ?? self.count, isNewUser: isNewUser,
+            departedUser: departedUser)
+    }
+}
