@@ -257,6 +257,34 @@ struct DeliveringTests {
             ])
     }
 
+    @Test("applies each subscriber's own filters to a page that they share")
+    func sharedPage() throws {
+        bench.create("t")
+        for number in [0, 1, 0, 2] { bench.publish("t", #"{"k":\#(number)}"#) }
+        bench.deliver()
+        let clients = (0..<2).map { bench.open($0) }
+        for (number, client) in clients.enumerated() {
+            let condition = Command.Condition.field("k", equals: Array("\(number)".utf8))
+            bench.send(.follow("t", conditions: [condition], since: .start(.beginning)), from: client)
+        }
+        // These reads only find out where the subscribers start.
+        for _ in clients { bench.answerRead() }
+        let reads = exchange(&bench.reads, with: [])
+        try #require(reads.count == 2 && reads[0].read == reads[1].read)
+        for client in clients { _ = bench.lines(client) }
+
+        let page = bench.ledger.read(reads[0].read)
+        for (id, _) in reads { bench.answer(id, .success(page)) }
+        bench.wait(ShardSettings().cursorNoticeDelay)
+
+        let (zero, one) = (#"{"k":0}"#, #"{"k":1}"#)
+        #expect(
+            bench.lines(clients[0]) == [
+                "event t A:1 \(zero)", "cursor t {A:2}", "event t A:3 \(zero)", "cursor t {A:4}",
+            ])
+        #expect(bench.lines(clients[1]) == ["cursor t {A:1}", "event t A:2 \(one)", "cursor t {A:4}"])
+    }
+
     @Test("ends a subscription whose log cannot be read, and says why")
     func failedRead() {
         bench.create("t")

@@ -8,6 +8,7 @@ package final class CatchUp {
     private let monitoring: MonitoringHandler
     private let feeds: Feeds
     private var sweeps = FeedSweeps()
+    private var parsedPage: ParsedPage?
     /// The feeds that were switched to the log during the loop's current overload (``DeliveryLag``).
     private var postponed: [(connection: ConnectionID, topic: TopicIndex)] = []
     /// The local sequence number at which that overload ends.
@@ -82,20 +83,42 @@ package final class CatchUp {
     private func deliverPage(_ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         var gaps: [Partition: ArraySlice<Gap>] = [:]
         for gap in page.gaps { gaps[gap.partition, default: []].append(gap) }
-        for item in page.messages {
+        let selectors = selectorsForSkipping(in: page, sessionIndex, topic)
+        if selectors != nil, parsedPage?.holds(page.messages) != true {
+            if parsedPage == nil { turn.schedule(.parsedPage, at: turn.now.monotonic + ParsedPage.lifetime) }
+            parsedPage = ParsedPage(page.messages)
+        }
+        for index in page.messages.indices {
+            var parsed: SelectedMessage?
+            if let selectors {
+                parsed = parsedPage?.message(at: index, unlessRejectedBy: selectors)
+                if parsed == nil { continue }
+            }
+            let item = page.messages[index]
             guard let message = item.record.message else { continue }
             let partition = item.record.partition(of: message)
             while let gap = gaps[partition]?.first, gap.from < message.offset {
                 gaps[partition]?.removeFirst()
                 reportGap(gap, sessionIndex, topic, &turn)
             }
-            deliverFromLog(item, sessionIndex, topic, jump: nil, &turn)
+            deliverFromLog(item, parsed: parsed, sessionIndex, topic, jump: nil, &turn)
         }
         for partition in gaps.keys.sorted() {
             for gap in gaps[partition] ?? [] { reportGap(gap, sessionIndex, topic, &turn) }
         }
         skip(to: page.cursor, sessionIndex, topic, &turn)
         feeds.edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
+    }
+
+    /// A reader's selectors, if the messages that they reject can be treated as if they were not in the page.
+    private func selectorsForSkipping(in page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex)
+        -> [Selector]?
+    {
+        // The gap for a lost message starts after the previous item, so it would include the rejected messages.
+        guard let selectors = context.sessions[sessionIndex].feeds[topic]?.selectors,
+            !page.messages.contains(where: \.isLost)
+        else { return nil }
+        return selectors
     }
 
     /// Advances a reader to `cursor` without delivering the messages in between or reporting a gap.
@@ -112,7 +135,8 @@ package final class CatchUp {
     /// - Parameter jump: why messages may be missing before this one. If any are missing, the subscriber gets a gap
     ///   notice with this reason. Pass nil to send no notice.
     private func deliverFromLog(
-        _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
+        _ item: Sequenced, parsed: SelectedMessage? = nil, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
+        jump: Gap.Reason?, _ turn: inout Turn
     ) {
         guard let message = item.record.message, let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return }
         let partition = item.record.partition(of: message)
@@ -133,7 +157,7 @@ package final class CatchUp {
             }
         }
         feeds.edit(sessionIndex, topic) { $0.cursor.advance(partition, to: message.offset) }
-        var selected = SelectedMessage(message)
+        var selected = parsed ?? SelectedMessage(message)
         var item = item
         item.isSnapshot = feeds.reader(sessionIndex, topic)?.snapshotThrough ?? 0 >= item.sequence
         feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
@@ -317,6 +341,8 @@ package final class CatchUp {
     }
 
     func closed(_ connection: ConnectionID) { sweeps.forget(connection) }
+
+    func dropParsedPage() { parsedPage = nil }
 
     /// Starts the queued read of a subscriber's next page, unless the subscriber has caught up in the meantime.
     package func readNextPage(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {

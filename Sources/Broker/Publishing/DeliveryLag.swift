@@ -5,9 +5,8 @@ import Model
 /// A loop delivers all records in one order, so a burst of costly messages delays every client of the loop. Catching up
 /// from the log does not, because the clients take turns.
 ///
-/// But catching up costs several times as much as live delivery, because each subscriber reads and parses each message
-/// for itself. A postponed subscriber of a busy topic may never catch up. So only clients with many subscriptions to
-/// the topic are postponed.
+/// But a postponed subscriber misses the messages that expire before it has read them. In a memory topic, that is most
+/// of a long burst. So only clients with many subscriptions to the topic are postponed.
 ///
 /// Work is counted in *steps*. Checking a message against a subscription is one step. Sending it to a subscriber that
 /// is served individually adds four more. The clock plays no part, so a busy machine changes nothing.

@@ -45,6 +45,8 @@ enum Deadline: Hashable {
     case feedSweeps
     /// The next postponed feeds may start to catch up. See ``CatchUp``.
     case postponedFeeds
+    /// It is time to drop the ``ParsedPage``.
+    case parsedPage
     /// It is time to remove more feeds of ``ClosedSessions``.
     case closedSessions
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.

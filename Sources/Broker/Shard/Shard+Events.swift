@@ -165,6 +165,7 @@ extension Shard {
             case .cutOff(let node): requests.endCutOffRequests(at: node, &turn)
             case .feedSweeps: catchUp.sweepsAreDue(&turn)
             case .postponedFeeds: catchUp.resumePostponedFeeds(&turn)
+            case .parsedPage: catchUp.dropParsedPage()
             case .closedSessions: closedSessions.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)

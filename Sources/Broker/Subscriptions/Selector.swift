@@ -209,6 +209,9 @@ package struct SelectedMessage {
         return selectors.contains { $0.acceptsEventAndHeaders(of: message) && hasFields(of: $0) }
     }
 
+    /// Drops the cached results of ``passes(_:)``, but keeps the parsed payload.
+    mutating func forgetResults() { if !results.isEmpty { results = [:] } }
+
     private mutating func hasFields(of selector: Selector) -> Bool {
         guard let fingerprint = selector.fingerprint else { return selector.fields.allSatisfy { has($0) } }
         if let known = results[fingerprint] { return known }

@@ -21,7 +21,7 @@ package struct Bookmark: Equatable, Sendable {
 
 /// A request to read messages together with their numbers. Each node numbers a topic's messages in the order in which
 /// it received them. See ``Bookmark``.
-package struct NumberedRead: Sendable {
+package struct NumberedRead: Equatable, Sendable {
     package let start: Start
     /// If true, the read returns the messages before the start position instead of those after it. The messages are in
     /// ascending order in either case.
@@ -30,7 +30,7 @@ package struct NumberedRead: Sendable {
     package var through: UInt64
 
     /// A place between two messages.
-    package enum Start: Sendable {
+    package enum Start: Equatable, Sendable {
         case oldest
         case newest
         case cursor(Cursor)

@@ -1,5 +1,5 @@
 /// A request to read the messages that this node stores for a topic.
-package struct TopicRead: Sendable {
+package struct TopicRead: Equatable, Sendable {
     package let topic: TopicName
     package let generation: UInt32
     package private(set) var mode: Mode
@@ -30,7 +30,7 @@ package struct TopicRead: Sendable {
     package var viewer: Principal?
 
     /// What to read, and in which order.
-    package enum Mode: Sendable {
+    package enum Mode: Equatable, Sendable {
         /// Reads the messages that come after `cursor`, in the order in which this node received them.
         ///
         /// `after` and `through` are local sequence numbers:

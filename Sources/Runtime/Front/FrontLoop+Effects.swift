@@ -18,9 +18,7 @@ extension FrontLoop {
         case .verify(let connection, let reference, let token):
             verified(connection, reference, authentication.principal(forLaterToken: token, at: settings.clock().wall))
         case .read(let id, let read):
-            enqueue(id, as: .logRead) { [services, port] in
-                services.read(read) { result in port.run { $0.page(id, result) } }
-            }
+            enqueue(id, as: .logRead) { [unowned self] in startRead(id, read) }
         case .describe(let id, let topic):
             enqueue(id, as: .description) { [services, port] in
                 services.describe(topic) { result in port.run { $0.described(id, result) } }

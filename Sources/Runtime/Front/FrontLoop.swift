@@ -46,6 +46,7 @@ package final class FrontLoop {
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
     private var jobs = ServiceQueues()
+    private var sharedReads = SharedReads()
     private var sharedReport = SharedReport()
     private let shard: Shard
     let ledger: any Ledger
@@ -402,7 +403,17 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
+    /// Sends a read to the log, unless an equal read is in progress.
+    func startRead(_ id: ReadID, _ read: TopicRead) {
+        guard !sharedReads.join(id, read) else { return }
+        services.read(read) { [port, topic = read.topic] result in
+            port.run { loop in
+                for id in loop.sharedReads.end(id, of: topic) { loop.page(id, result) }
+            }
+        }
+    }
+
+    private func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
         jobs.pageArrived(bytes: result.waitingBytes)
         jobs.jobEnded(id, as: .logRead)
         afterDelivering(through: shard.lastRecordNeeded(for: id, result)) { [self] in

@@ -1,0 +1,37 @@
+import Model
+
+/// The latest page from the log in parsed form. Subscribers who share a page also share the work of parsing it.
+struct ParsedPage {
+    /// How long a page stays in memory, at most.
+    static let lifetime = Duration.seconds(1)
+
+    private let items: [Sequenced]
+    private var messages: [SelectedMessage?]
+
+    init(_ items: [Sequenced]) {
+        self.items = items
+        messages = items.map { $0.record.message.map(SelectedMessage.init) }
+    }
+
+    /// Whether this is the parsed form of `other`. Compares the arrays' addresses, because comparing their messages
+    /// would take as long as filtering them.
+    func holds(_ other: [Sequenced]) -> Bool {
+        other.count == items.count
+            && other.withUnsafeBufferPointer { new in
+                items.withUnsafeBufferPointer { $0.baseAddress == new.baseAddress }
+            }
+    }
+
+    /// Returns the message at `index`; nil if no selector accepts it.
+    ///
+    /// Rows and the messages of system topics are always returned. Not every subscriber may read them, so their
+    /// permissions must be checked before the selectors.
+    mutating func message(at index: Int, unlessRejectedBy selectors: [Selector]) -> SelectedMessage? {
+        guard messages[index]?.message.row == nil, messages[index]?.message.topic.isSystem == false else {
+            return messages[index]
+        }
+        // Otherwise the cached results would grow with each subscriber.
+        defer { messages[index]?.forgetResults() }
+        return messages[index]?.passes(selectors) == true ? messages[index] : nil
+    }
+}
