@@ -68,6 +68,13 @@ package protocol Dialect: AnyObject {
     /// only whole messages.
     var unfinishedInputBytes: Int { get }
 
+    /// Whether the node must close the connection with the code 1013 after refusing this request. This is necessary if
+    /// the refusal is temporary, and the client can repeat the request only by connecting again.
+    func needsReconnect(after refusal: Refusal, of reference: RequestReference) -> Bool
+
+    /// The size of all input that the adapter has buffered, in bytes. It includes ``unfinishedInputBytes``.
+    var bufferedInputBytes: Int { get }
+
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
     /// limit, the node reads from that client more slowly. `nil` means no limit.
     var requestsPerSecond: Int? { get }
@@ -136,6 +143,10 @@ extension Dialect {
     package var hasBufferedInput: Bool { false }
 
     package var unfinishedInputBytes: Int { 0 }
+
+    package var bufferedInputBytes: Int { 0 }
+
+    package func needsReconnect(after refusal: Refusal, of reference: RequestReference) -> Bool { false }
 
     package var explainsRefusals: Bool { false }
 

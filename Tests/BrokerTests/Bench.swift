@@ -50,7 +50,7 @@ final class Bench {
 
     init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger(),
-        receiversPerStep: Int = .max
+        receiversPerStep: Int = .max, hasMemory: @escaping (Int) -> Bool = { _ in true }
     ) {
         self.ledger = ledger
         var heads: [TopicName: Cursor] = [:]
@@ -61,7 +61,7 @@ final class Bench {
             settings: settings, access: access, ledger: ledger,
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep,
-            fence: fence)
+            fence: fence, hasMemory: hasMemory)
     }
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.
@@ -279,6 +279,7 @@ final class Bench {
             guard let state = silent[connection] else { return }
             run { $0.outputMeasured(connection, state, at: now, into: &$1) }
         case .close(_, let code, let reason): closes.append("\(code) \(reason)")
+        case .evict: closes.append("evicted")
         case .freeIndex(let connection): freed.append(connection)
         }
     }

@@ -55,6 +55,18 @@ struct EventStreamTests {
         }
     }
 
+    @Test("makes the client reconnect only if a subscription is refused for the moment")
+    func reconnects() throws {
+        let stream = try stream().get()
+        for request in stream.initialRequests() {
+            #expect(stream.needsReconnect(after: .shortOfMemory, of: request.reference))
+            #expect(stream.needsReconnect(after: .loopIsBehind, of: request.reference))
+            let topicLimit = Refusal.unavailable("the cluster has 9 topics and cannot create more")
+            #expect(!stream.needsReconnect(after: topicLimit, of: request.reference))
+            #expect(!stream.needsReconnect(after: .topicUnknown(name("none")), of: request.reference))
+        }
+    }
+
     @Test("subscribes to every named topic, or to all topics and schedules if none is named")
     func filters() throws {
         let named = try stream(["topics": "a,b/+,a"]).get().initialRequests()

@@ -107,6 +107,18 @@ struct NewLoomTests {
                 == #"{"type":"event","event":"moved","chat_id":5,"data":1}"#)
     }
 
+    @Test("makes the client reconnect only if its subscription is refused for the moment")
+    func reconnects() {
+        let conversation = open(isLive: false)
+        let subscription = conversation.initialRequests()[0].reference
+        let heartbeat = ask(conversation, #"{"type":"heartbeat"}"#)[0].reference
+        #expect(conversation.needsReconnect(after: .shortOfMemory, of: subscription))
+        #expect(!conversation.needsReconnect(after: .shortOfMemory, of: heartbeat))
+        let topicLimit = Refusal.unavailable("the cluster has 9 topics and cannot create more")
+        #expect(!conversation.needsReconnect(after: topicLimit, of: subscription))
+        #expect(!conversation.needsReconnect(after: .authenticationRequired, of: subscription))
+    }
+
     @Test("creates a chat that does not exist, and reports once if that is not allowed")
     func creates() {
         let conversation = open()

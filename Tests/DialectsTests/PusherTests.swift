@@ -34,6 +34,28 @@ struct PusherConversationTests {
         }
         #expect(counts == [10, 0, 10, 10])
     }
+
+    @Test(
+        "makes the client reconnect only if a subscription is refused for the moment",
+        arguments: [Refusal.shortOfMemory, .unavailable("the cluster has 9 topics and cannot create more")])
+    func reconnects(after refusal: Refusal) {
+        var context = ConversationContext(node: "a", cluster: "c") { WallTime(milliseconds: 0) }
+        context.pusher = PusherApps([app])
+        let conversation = PusherConversation(context, path: "/app/\(app.settings.key)", query: "protocol=7")
+        let (session, nobody) = (SessionName(prefix: 1234, number: 1234).text, Principal(user: "", roles: []))
+        _ = conversation.steps(for: .opened(session: session, nobody, authenticateWithin: nil), on: nil)
+        let subscribe = Array(#"{"event":"pusher:subscribe","data":{"channel":"a"}}"#.utf8)
+        guard case .request(let request)? = conversation.steps(for: subscribe).first else {
+            Issue.record("the client does not subscribe")
+            return
+        }
+        let steps = conversation.steps(for: .refused(refusal), to: request.reference)
+        if case .close(let code, _)? = steps.last {
+            #expect(code == 4100 && refusal == .shortOfMemory)
+        } else {
+            #expect(refusal != .shortOfMemory)
+        }
+    }
 }
 
 @Suite("A node's Pusher webhooks")

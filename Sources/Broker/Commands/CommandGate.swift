@@ -74,5 +74,13 @@ final class CommandGate {
 
 extension Refusal {
     /// The answer to a request that cannot wait, but needs records that the event loop has not delivered yet.
-    static let loopIsBehind = Refusal.unavailable("this node is busy with earlier messages: try again")
+    package static let loopIsBehind = Refusal.unavailable("this node is busy with earlier messages: try again")
+
+    /// The answer to a new subscription while the node is critically short of memory.
+    package static let shortOfMemory = Refusal.unavailable(
+        "this node is short of memory (limits.memory-bytes): subscribe again later")
+
+    /// Whether the cause is a brief overload, so that the same subscription is likely to succeed soon. Other causes of
+    /// `unavailable`, such as too many topics or a full disk, can last until an operator steps in.
+    package var isBriefOverload: Bool { self == .shortOfMemory || self == .loopIsBehind }
 }

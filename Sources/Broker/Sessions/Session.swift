@@ -62,13 +62,17 @@ package struct Session {
     /// The session's identity for presence, requests and queue groups.
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }
 
+    /// The approximate memory of one subscription, in bytes.
+    static let subscriptionBytes = 1_024
+
     /// The approximate memory of the session in bytes. The estimate counts:
     /// - 1 KiB for each subscription, and more for a wildcard with many levels
     /// - 256 bytes for each topic that the session receives messages from
     /// - 128 bytes for each start position
     /// - 512 bytes for each unanswered request, plus the request's data
     var byteCount: Int {
-        let ofSubscriptions = (subscriptions.count + tasks.count) * 1_024 + selectors.size + pendingCursorEntries * 64
+        let ofSubscriptions =
+            (subscriptions.count + tasks.count) * Self.subscriptionBytes + selectors.size + pendingCursorEntries * 64
         let ofRequests = pendingCount * 512 + pendingStarts * 128 + pendingBytes
         return MemoryLayout<Session>.stride + ofSubscriptions + wildcards.extraBytes + feeds.count * 256 + ofRequests
     }

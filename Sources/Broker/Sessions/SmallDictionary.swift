@@ -8,6 +8,13 @@ struct SmallDictionary<Key: Hashable, Value> {
 
     var count: Int { others.count + (first == nil ? 0 : 1) }
 
+    /// Roughly how many bytes the dictionary allocates if one more entry is added; 0 if it still has room.
+    var bytesToGrow: Int {
+        guard others.count == others.capacity else { return 0 }
+        // A dictionary doubles its capacity, and keeps a quarter of its slots empty.
+        return 2 * others.count * 4 / 3 * MemoryLayout<(Key, Value)>.stride
+    }
+
     /// The keys, in no particular order.
     var keys: [Key] { (first.map { [$0.key] } ?? []) + others.keys }
 

@@ -26,6 +26,8 @@ package final class ShardContext {
     /// The ledger puts the messages from this loop's clients in order, and gives them their offsets. The ledger also
     /// holds the loop's mailbox, which is the queue of records to deliver.
     let ledger: any Ledger
+    /// Returns whether the node can spare this many bytes for subscriptions.
+    let hasMemory: (Int) -> Bool
     private(set) var access: AccessPolicy
     private(set) var peers = Peers()
 
@@ -40,8 +42,9 @@ package final class ShardContext {
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
-        deliveredThrough: UInt64 = 0
+        deliveredThrough: UInt64 = 0, hasMemory: @escaping (Int) -> Bool = { _ in true }
     ) {
+        self.hasMemory = hasMemory
         self.settings = settings
         self.access = access
         self.ledger = ledger

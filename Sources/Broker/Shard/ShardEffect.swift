@@ -90,6 +90,9 @@ package enum ShardEffect: Sendable {
     case measureOutput(ConnectionID)
     /// Closes a connection with a WebSocket close code and a reason.
     case close(ConnectionID, code: UInt16, reason: String)
+    /// Closes a connection because the node is short of memory, without waiting for the client. The client must receive
+    /// no further output.
+    case evict(ConnectionID)
     /// The shard no longer needs the index of a closed connection. This effect occurs only if the shard had kept the
     /// index (``Shard/keepsIndex(of:)``).
     case freeIndex(ConnectionID)

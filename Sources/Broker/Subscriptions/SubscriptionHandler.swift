@@ -81,6 +81,7 @@ final class SubscriptionHandler {
         }
         let selector: Selector
         do throws(Refusal) {
+            guard context.hasMemory(Session.subscriptionBytes) else { throw Refusal.shortOfMemory }
             let consumes = command.group != nil || command.responds
             try mayFollow(filter, toDo: consumes ? .consume : .read, channel, sessionIndex, &turn)
             if let refusal = identityRefusal(channel.identity) { throw refusal }

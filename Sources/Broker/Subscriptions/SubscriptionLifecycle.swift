@@ -2,6 +2,9 @@ import Model
 
 /// Activates and ends subscriptions. Also creates and removes their feeds, presence entries and group memberships.
 final class SubscriptionLifecycle {
+    /// A session's table of feeds may always grow to this many bytes, even if the node is short of memory.
+    private static let smallTableBytes = 4_096
+
     private let context: ShardContext
     private let topicWork: TopicWork
     private let authorizer: Authorizer
@@ -162,7 +165,7 @@ final class SubscriptionLifecycle {
     ) {
         guard !filters.isEmpty, let connection = context.sessions[ifOpen: sessionIndex]?.connection,
             let name = context.topics[ifKnown: topic]?.name, context.sessions[sessionIndex].feeds[topic] == nil,
-            authorizer.readRefusal(sessionIndex, topic) == nil
+            authorizer.readRefusal(sessionIndex, topic) == nil, admitFeed(sessionIndex, topic, &turn)
         else { return }
         let heads = context.topics[topic].heads
         let isHeld = topicWork.gather(topic, named: name, for: connection)
@@ -182,6 +185,20 @@ final class SubscriptionLifecycle {
         if isHeld { return feeds.holdReader(sessionIndex, topic, &turn) }
         if !isNew, !heads.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, heads))) }
         feeds.follow(sessionIndex, topic, from: heads, wildcards: filters, &turn)
+    }
+
+    /// Returns whether the node has the memory to deliver a topic that matches a session's wildcard. If not, closes the
+    /// connection, because the client would otherwise silently miss the topic.
+    ///
+    /// Sessions with the same wildcard fill their tables of feeds at the same time. So one more topic can double the
+    /// memory of thousands of sessions.
+    func admitFeed(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
+        let tableBytes = context.sessions[sessionIndex].feeds.bytesToGrow
+        guard tableBytes > Self.smallTableBytes, context.sessions[sessionIndex].feeds[topic] == nil,
+            !context.hasMemory(tableBytes)
+        else { return true }
+        turn.emit(.evict(context.sessions[sessionIndex].connection))
+        return false
     }
 
     /// Removes and returns a topic's pending cursor. A cursor is pending if the client sent it when subscribing, but

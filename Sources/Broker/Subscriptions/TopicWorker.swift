@@ -211,7 +211,10 @@ final class TopicWorker {
                 task.filter, after: topicWork[existingActivationOf: connection].last,
                 limit: topicWork.topicsLeft(costing: cost))
             topicWork.spend(portion.count, costing: cost)
-            for topic in advanceToHeads(portion.names, sessionIndex, &turn) { gather(topic, task, sessionIndex, &turn) }
+            for topic in advanceToHeads(portion.names, sessionIndex, &turn) {
+                guard subscriptionLifecycle.admitFeed(sessionIndex, topic, &turn) else { break }
+                gather(topic, task, sessionIndex, &turn)
+            }
             topicWork[existingActivationOf: connection].last = portion.last
             if portion.last == nil { reply(sessionIndex, &turn) }
             return .continueActivation

@@ -60,6 +60,8 @@ package final class MQTTConversation: Dialect {
     /// While packets must wait, the buffer can hold complete ones. They do not count, and reading soon pauses anyway.
     package var unfinishedInputBytes: Int { acceptsPackets ? decoder.backlog : 0 }
 
+    package var bufferedInputBytes: Int { decoder.backlog }
+
     /// MQTT checks authentication itself, so the gate lets everything pass. A client cannot skip the check, because its
     /// first packet must be CONNECT.
     package var authenticationGate: AuthenticationGate? { .open }

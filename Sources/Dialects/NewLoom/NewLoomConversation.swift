@@ -153,6 +153,10 @@ package final class NewLoomConversation: TranslatingDialect {
         }
     }
 
+    package func needsReconnect(after refusal: Refusal, of reference: RequestReference) -> Bool {
+        refusal.isBriefOverload && reference.method == Self.subscription
+    }
+
     private func refused(_ refusal: Refusal, _ reference: RequestReference) -> [[UInt8]] {
         let error = [NewLoomReplies.error(refusal)]
         if case .topicUnknown = refusal, reference.method == "typing" { return [] }

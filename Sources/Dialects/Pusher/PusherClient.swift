@@ -115,6 +115,9 @@ struct PusherClient {
 
     mutating func steps(for reply: Reply, to reference: RequestReference, at now: WallTime) -> [DialectStep] {
         switch (PusherRequest(rawValue: reference.method), reply) {
+        // Pusher's clients do not repeat a refused subscription, but they subscribe again after reconnecting.
+        case (.subscribe, .refused(let refusal)) where refusal.isBriefOverload:
+            return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.subscribe, _): return subscriptions.steps(for: reply, to: reference.batch ?? 0, at: now)
         case (.clientEvent, .refused(let refusal)):
             _ = unanswered.popFirst()

@@ -18,7 +18,7 @@ import Model
 ///
 /// The response starts when the first subscription is active. If all subscriptions fail, the client gets the same HTTP
 /// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its
-/// `topic`.
+/// `topic`. If the node is briefly overloaded, the stream opens and ends at once, so that the client reconnects.
 package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package static let name = "EventStream"
 
@@ -113,6 +113,10 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             return [EventStreamText.event(EventStreamText.error(refusal, topic: reference.method))]
         default: return []
         }
+    }
+
+    package func needsReconnect(after refusal: Refusal, of reference: RequestReference) -> Bool {
+        refusal.isBriefOverload
     }
 
     private func countAnsweredSubscription() {

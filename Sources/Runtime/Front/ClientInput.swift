@@ -79,7 +79,10 @@ package struct ClientInput<Request> {
     package init() {}
 
     /// The approximate memory used by the postponed input and requests, in bytes.
-    package var heldBytes: Int { (bytes?.capacity ?? 0) + requests.count * Self.requestBytes + contentBytes }
+    package var heldBytes: Int { (bytes?.capacity ?? 0) + postponedRequestBytes }
+
+    /// The approximate memory used by the postponed requests, in bytes.
+    var postponedRequestBytes: Int { requests.count * Self.requestBytes + contentBytes }
 
     // MARK: Pauses
 

@@ -86,6 +86,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The memory held by a message whose end has not arrived yet, in bytes.
     var unfinishedInputBytes: Int { dialect.unfinishedInputBytes }
 
+    /// The memory that the decoders use for input, in bytes. It includes ``unfinishedInputBytes``.
+    var decoderBytes: Int { dialect.bufferedInputBytes }
+
     // MARK: Input
 
     /// Decodes and processes input, but stops early if that takes too long. Returns the number of bytes processed.
@@ -93,7 +96,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
-        defer { loop.checkMemory(afterReadingFrom: self) }
+        defer { loop.checkMemory(afterReadingFrom: self, holding: input.heldBytes + decoderBytes) }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
             // Stop reading, because earlier input is still waiting. Reading was left on until now because often no more
@@ -129,7 +132,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .decode(let bytes):
             let count = bytes.withUnsafeReadableBytes { decode($0) }
             input.markDecoded(count)
-            loop.checkMemory(afterReadingFrom: self)
+            // Decoding adds nothing to the postponed bytes, so leave them out.
+            loop.checkMemory(afterReadingFrom: self, holding: input.postponedRequestBytes + decoderBytes)
         case nil: break
         }
         if transport == nil, stage != .closed, !hasPostponedWork { endNextSession() }
@@ -485,6 +489,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             // MQTT packets that were waiting for this reply have now become requests. There can be many of them, so
             // they need not all run at once.
             submit(&requests, mayPostpone: true)
+        }
+        if case .refused(let refusal) = reply, dialect.needsReconnect(after: refusal, of: reference) {
+            return close(code: 1013, refusal.sentence)
         }
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
     }

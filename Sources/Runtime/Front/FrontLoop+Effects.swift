@@ -55,6 +55,7 @@ extension FrontLoop {
             guard let client = client(connection) else { return }
             outputMeasured(connection, client.outputState(at: settings.clock().wall))
         case .close(let connection, let code, let reason): close(connection, code, reason)
+        case .evict(let connection): evictSoon(connection)
         case .freeIndex(let connection): freeIndex(of: connection)
         }
     }
@@ -108,7 +109,7 @@ extension FrontLoop {
         }
     }
 
-    private func close(_ connection: ConnectionID, _ code: UInt16, _ reason: String) {
+    func close(_ connection: ConnectionID, _ code: UInt16, _ reason: String) {
         switch sessions.owner(of: connection) {
         case .client(let client): client.close(code: code, reason)
         case .branch(let client, _): client.close(code: code, reason)

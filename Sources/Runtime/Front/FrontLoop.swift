@@ -107,7 +107,8 @@ package final class FrontLoop {
         shard = Shard(
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
             heads: start.heads, deliveredThrough: start.deliveredThrough,
-            receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence)
+            receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence,
+            hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true })
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -617,12 +618,12 @@ package final class FrontLoop {
 
     /// Logs a warning that the event loop is closing connections because of its ``BufferGuard``. The warning appears at
     /// most once a minute.
-    func warnAboutLargeBuffers() {
+    func warnAboutMemoryEmergency() {
         let now = settings.clock().monotonic
         guard now >= nextBufferWarning else { return }
         nextBufferWarning = now + .seconds(60)
         logger.warning(
-            "the node is far above limits.memory-bytes: it closes connections with much buffered input or output",
+            "the node is far above limits.memory-bytes: it closes growing connections, and may refuse subscriptions",
             metadata: ["loop": "\(index)"])
     }
 

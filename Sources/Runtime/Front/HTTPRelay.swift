@@ -158,10 +158,11 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             // never happens if every read ends in the middle of a request head.
             held.discardReadBytes()
             held.writeBuffer(&bytes)
-            advance()
-            if case .relaying = stage, framing.isInsideRequest {
-                front.confined?.checkMemory(afterReadingFrom: context.channel, holding: heldBytes)
-            }
+            // Check first. Once the HTTP handlers have the input, closing the connection does not free it immediately.
+            let unfinished = framing.isInsideRequest ? heldBytes : 0
+            front.confined?.checkMemory(
+                afterReadingFrom: context.channel, holding: max(unfinished, held.readableBytes), unfinished: unfinished)
+            if case .relaying = stage { advance() }
         case .upgradeWaiting: held.writeBuffer(&bytes)
         case .refused, .finishing, .over: break
         }

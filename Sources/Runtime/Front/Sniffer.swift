@@ -102,6 +102,12 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         hasInput = true
         // A refused client can keep sending while TLS shuts down. That input is dropped.
         guard !isDecided else { return }
+        // Check first. Once the HTTP handlers have the input, closing the connection does not free it immediately.
+        if loop.mustRefuseInput(holding: received.count + bytes.count, unfinished: received.count) {
+            loop.counters[.evicted] += 1
+            stopSniffing()
+            return close()
+        }
         // The HTTP headers can only end at a line break, so parse only when one arrives. Otherwise a slow client would
         // cause a full parse every few bytes.
         let endsLine = bytes.contains(0x0A)

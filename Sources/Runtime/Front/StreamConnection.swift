@@ -76,6 +76,10 @@ final class StreamConnection: ClientConnection {
     }
 
     override func reply(_ reply: Reply, to reference: RequestReference) {
+        // Answer with the status 200, because `EventSource` never reconnects after an error status.
+        if case .refused(let refusal) = reply, stream.needsReconnect(after: refusal, of: reference) {
+            return close(code: 1013, refusal.sentence)
+        }
         let steps = stream.steps(for: reply, to: reference)
         if unanswered > 0 { unanswered -= 1 }
         if head != nil {

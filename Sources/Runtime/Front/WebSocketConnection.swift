@@ -34,9 +34,11 @@ final class WebSocketConnection: DuplexConnection {
         dialect.messageLimit ?? loop.settings.messageLimit + FrontSettings.envelopeLimit
     }
 
-    override var heldBytes: Int {
-        super.heldBytes + assembler.bufferedByteCount + (assembler.isInflating ? 48 << 10 : 0)
-    }
+    private var assemblerBytes: Int { assembler.bufferedByteCount + (assembler.isInflating ? 48 << 10 : 0) }
+
+    override var heldBytes: Int { super.heldBytes + assemblerBytes }
+
+    override var decoderBytes: Int { super.decoderBytes + assemblerBytes }
 
     override var unfinishedInputBytes: Int { super.unfinishedInputBytes + assembler.bufferedByteCount }
 

@@ -66,6 +66,29 @@ struct EvictionOrderTests {
         #expect(answers == [false, false, true, true, false, true, false])
     }
 
+    @Test("treats an emergency as critical above nineteen sixteenths of its limit")
+    func criticalEmergencies() {
+        var bufferGuard = BufferGuard(limit: 3_200)
+        let answers = [3_700, 3_800, 3_801, 3_700].map { used in
+            bufferGuard.isInEmergency(afterBuffering: BufferGuard.measuringInterval, at: .zero + .seconds(1)) { used }
+                && bufferGuard.isCritical
+        }
+        #expect(answers == [false, false, true, false])
+    }
+
+    @Test("notices at once if the memory grows again after the allocator has returned its free memory")
+    func growthAfterTrimming() {
+        var heap = 2_000
+        var bufferGuard = BufferGuard(limit: 3_200, heapInUse: { heap })
+        var answers: [Bool] = []
+        for (resident, inUse) in [(3_700, 2_000), (2_000, 2_000), (3_700, 3_700)] {
+            heap = inUse
+            let step = BufferGuard.measuringInterval
+            answers.append(bufferGuard.isInEmergency(afterBuffering: step, at: .zero + .seconds(1)) { resident })
+        }
+        #expect(answers == [false, false, true])
+    }
+
     @Test("closes nothing if its connections are not the cause")
     func keepsReserve() {
         #expect(EvictionOrder.choose(among: [connection("ann", from: 1, 100)], freeing: 10_000, reserve: 100).isEmpty)

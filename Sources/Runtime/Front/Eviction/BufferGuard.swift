@@ -8,6 +8,10 @@ import Model
 ///
 /// Input can fill the memory just as fast, if many clients send the start of a large message. So the loop also checks
 /// the memory use as it reads. In an emergency, it closes the connections that add to a large unfinished message.
+///
+/// If the memory still grows, the emergency becomes *critical*. The loop then stops smaller allocations too, because
+/// thousands of connections can make them at once. It closes the connections whose input piles up, and the broker
+/// refuses new subscriptions.
 package struct BufferGuard {
     /// The loop measures the memory each time it has buffered this many bytes: 1 MiB.
     package static let measuringInterval = 1 << 20
@@ -24,6 +28,8 @@ package struct BufferGuard {
     private var emergency: MemoryEmergency
     private var emergencyEnd = MonotonicTime.zero
     private var unmeasuredBytes = 0
+    /// Whether the last measurement was above ``MemoryEmergency/criticalLevel``. Use it only during an emergency.
+    package private(set) var isCritical = false
 
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
@@ -47,6 +53,7 @@ package struct BufferGuard {
             let used = usedBytes(resident: measure(), at: now())
             if emergency.isReached(at: used) { emergencyEnd = now() + Self.emergencyLength }
             if used <= emergency.threshold { emergencyEnd = .zero }
+            isCritical = used > emergency.criticalLevel
         }
         return emergencyEnd > .zero && now() < emergencyEnd
     }
@@ -54,7 +61,11 @@ package struct BufferGuard {
     /// Estimates the memory in use. Free memory that the allocator has not returned to the system does not count.
     /// ``MemoryGuard`` measures in the same way.
     private mutating func usedBytes(resident: Int, at now: MonotonicTime) -> Int {
-        guard resident > emergency.threshold else { return resident }
+        guard resident > emergency.threshold else {
+            // The allocator may have returned its free memory, so `uncountedBytes` is out of date.
+            nextHeapMeasurement = .zero
+            return resident
+        }
         if now >= nextHeapMeasurement {
             nextHeapMeasurement = now + Self.heapInterval
             uncountedBytes = resident - min(resident, heapInUse())

@@ -27,6 +27,9 @@ struct EvictionCandidate: Sendable {
 extension FrontLoop {
     /// The approximate memory of an idle connection, in bytes.
     private static let idleBytes = 4_096
+    /// A connection may always use less memory than this for its input, even in a critical emergency. The memory can be
+    /// much more than the input: it includes unused buffer space, and 48 KiB while a message is being decompressed.
+    private static let smallInputBytes = 4_096
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
@@ -105,29 +108,66 @@ extension FrontLoop {
             transport.bufferedBytes >= EvictionOrder.largeBytes
         else { return }
         counters[.evicted] += 1
-        warnAboutLargeBuffers()
+        warnAboutMemoryEmergency()
         client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         closeAtOnce(context.channel)
     }
 
-    /// Closes a client's connection if the node is short of memory (see ``BufferGuard``) and the connection holds a
-    /// large unfinished message. Call this after decoding the client's input.
-    func checkMemory(afterReadingFrom client: DuplexConnection) {
-        guard client.transport != nil, mustRefuseInput(holding: client.unfinishedInputBytes) else { return }
+    /// Closes a client's connection if it holds more input than the node has memory for (see ``BufferGuard``). Call
+    /// this after reading or decoding the client's input.
+    ///
+    /// - Parameter byteCount: the memory that the connection's input uses, in bytes.
+    func checkMemory(afterReadingFrom client: DuplexConnection, holding byteCount: Int) {
+        guard client.transport != nil, mustRefuseInput(holding: byteCount, unfinished: client.unfinishedInputBytes)
+        else { return }
         evict(client)
     }
 
-    /// Like ``checkMemory(afterReadingFrom:)``, for an HTTP connection that holds `byteCount` bytes of requests.
-    func checkMemory(afterReadingFrom channel: any Channel, holding byteCount: Int) {
-        if channel.isActive, mustRefuseInput(holding: byteCount) { evict(channel) }
+    /// Closes an HTTP connection if it holds more input than the node has memory for.
+    func checkMemory(afterReadingFrom channel: any Channel, holding byteCount: Int, unfinished: Int) {
+        if channel.isActive, mustRefuseInput(holding: byteCount, unfinished: unfinished) { evict(channel) }
     }
 
-    private func mustRefuseInput(holding byteCount: Int) -> Bool {
-        // Count a full read, even if fewer bytes have arrived. Compressed input can grow to many times its size.
-        guard byteCount >= EvictionOrder.largeBytes, isInEmergency(afterBuffering: TransientReceiveAllocator.most)
+    /// Returns whether the node has no memory for a connection's input. If so, the caller must close the connection.
+    ///
+    /// - Parameters:
+    ///   - byteCount: the memory that the connection's input uses, in bytes.
+    ///   - unfinished: how many of these bytes belong to a message whose end has not arrived yet.
+    func mustRefuseInput(holding byteCount: Int, unfinished: @autoclosure () -> Int) -> Bool {
+        // Count up to a full read, even if fewer bytes have arrived. Compressed input can grow to many times its size.
+        guard byteCount >= Self.smallInputBytes,
+            isInEmergency(afterBuffering: min(byteCount, TransientReceiveAllocator.most)),
+            bufferGuard?.isCritical == true || unfinished() >= EvictionOrder.largeBytes
         else { return false }
-        warnAboutLargeBuffers()
+        warnAboutMemoryEmergency()
         return true
+    }
+
+    /// Returns whether the broker may allocate `byteCount` bytes for subscriptions. It may not in a critical emergency
+    /// (see ``BufferGuard``).
+    func hasMemory(for byteCount: Int) -> Bool {
+        guard isInEmergency(afterBuffering: byteCount), bufferGuard?.isCritical == true else { return true }
+        warnAboutMemoryEmergency()
+        return false
+    }
+
+    /// Evicts a session's connection at the broker's request. The client's output stops now. The socket is closed in a
+    /// later task, because the broker's remaining effects may still refer to the session.
+    func evictSoon(_ connection: ConnectionID) {
+        let client: ClientConnection? =
+            switch sessions.owner(of: connection) {
+            case .client(let client), .branch(let client as ClientConnection, _): client
+            case .httpCall, nil: nil
+            }
+        if let client, client.stage == .open, let main = client.connection {
+            counters[.evicted] += 1
+            port.run { loop in
+                guard let client = loop.client(main), client.stage != .closed else { return }
+                client.discardPostponedWork()
+                loop.closeSocket(of: client)
+            }
+        }
+        close(connection, CloseCode.tryAgainLater.rawValue, "the node is short of memory")
     }
 
     private func isInEmergency(afterBuffering byteCount: Int) -> Bool {
@@ -152,6 +192,10 @@ extension FrontLoop {
         counters[.evicted] += 1
         client.discardPostponedWork()
         client.close(code: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
+        closeSocket(of: client)
+    }
+
+    private func closeSocket(of client: ClientConnection) {
         if case .channel(let context) = client.transport { closeAtOnce(context.channel) } else { client.closeNow() }
     }
 

@@ -1,0 +1,64 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard on a node that is short of memory")
+struct MemoryShortageTests {
+    private final class Memory {
+        var isShort = false
+        /// The most bytes that the node can spare at once, even if it is not short of memory.
+        var spareBytes = Int.max
+    }
+
+    private let memory = Memory()
+    private let bench: Bench
+    private let client: ConnectionID
+
+    init() {
+        bench = Bench(hasMemory: { [memory] bytes in !memory.isShort && bytes <= memory.spareBytes })
+        client = bench.open(0)
+        bench.create("old")
+        bench.send(.follow("old", "t/#"), from: client)
+        bench.settle()
+        _ = bench.lines(client)
+    }
+
+    @Test("refuses new subscriptions until there is memory again, and keeps the existing ones")
+    func refusesSubscriptions() {
+        memory.isShort = true
+        bench.send(.follow("a/#", "b/#"), from: client)
+        bench.settle()
+        #expect(bench.lines(client).map { $0.contains("short of memory") } == [true, true])
+        #expect(bench.shard.subscriptionCount == 2 && bench.closes.isEmpty)
+        bench.publish("old", "1")
+        bench.deliver()
+        #expect(bench.lines(client).count == 1)
+
+        memory.isShort = false
+        bench.send(.follow("a/#"), from: client)
+        bench.settle()
+        #expect(bench.shard.subscriptionCount == 3)
+    }
+
+    @Test("closes a connection if its wildcard needs much more memory for a new topic", arguments: [false, true])
+    func closesGrowingConnections(isShort: Bool) {
+        memory.isShort = isShort
+        for number in 0..<4 { bench.create("t/\(number)") }
+        #expect(bench.lists.count == 5 && bench.closes.isEmpty)
+        for number in 4..<200 { bench.create("t/\(number)") }
+        #expect(bench.closes.isEmpty == !isShort)
+        // The client receives each topic, or its connection is closed.
+        #expect(bench.lists.count + bench.closes.count == 201)
+        #expect(bench.closes.allSatisfy { $0 == "evicted" })
+    }
+
+    @Test("evicts a connection if its new wildcard matches too many existing topics", arguments: [false, true])
+    func evictsWhileGathering(isShort: Bool) {
+        for number in 0..<200 { bench.create("u/\(number)") }
+        if isShort { memory.spareBytes = 4_096 }
+        bench.send(.follow("u/#"), from: client)
+        bench.settle()
+        #expect(Set(bench.closes) == (isShort ? ["evicted"] : []))
+        #expect((bench.lists.count == 201) == !isShort)
+    }
+}
