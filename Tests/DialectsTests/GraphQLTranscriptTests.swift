@@ -221,6 +221,21 @@ struct GraphQLTranscriptTests {
         #expect(said.count == 1 && said[0].contains(#""code":"CONNECTION_LIMIT""#))
     }
 
+    @Test(
+        "allows at most 8 subscriptions to the same presence events or metrics",
+        arguments: [#"presence(topic: \"chat\") { count }"#, "metricUpdated { cpu }"])
+    func duplicates(field: String) {
+        let bench = GraphQLBench().initialised()
+        func subscribe(_ id: Int) -> [String] {
+            bench.send(#"{"id":"\#(id)","type":"subscribe","payload":{"query":"subscription { \#(field) }"}}"#)
+        }
+        for id in 1...8 { #expect(subscribe(id) == []) }
+        let said = subscribe(9)
+        #expect(said.count == 1 && said[0].contains(#""code":"CONNECTION_LIMIT""#))
+        _ = bench.send(#"{"id":"1","type":"complete"}"#)
+        #expect(subscribe(9) == [])
+    }
+
     @Test("reports a topic's members and their changes, but none of its messages")
     func presence() throws {
         let bench = GraphQLBench().initialised()

@@ -98,6 +98,19 @@ def test_the_subscriptions_of_a_connection_share_a_size_limit(socket, node, topi
     assert not error(socket, large, "5")
 
 
+def test_a_connection_has_at_most_8_subscriptions_to_the_presence_of_a_topic(socket, node, topic, connect_client):
+    for name in (topic, f"{topic}-other"):
+        connect_client(node).create(name)
+    watch = "subscription ($topic: String!) { presence(topic: $topic) { a%d: count } }"
+    for number in range(8):
+        assert not error(socket, watch % number, str(number), topic=topic)
+    assert "at most 8 subscriptions" in error(socket, watch % 8, "8", topic=topic)
+    assert not error(socket, watch % 8, "other", topic=f"{topic}-other")
+    assert not error(socket, subscription(topic, "data"), "messages")
+    socket.send('{"type":"complete","id":"0"}')
+    assert not error(socket, watch % 8, "8", topic=topic)
+
+
 def test_pipelined_operations_wait_until_the_client_reads_their_results():
     query = (
         "{%s} fragment A on __Schema {%s} fragment B on __Type {%s} fragment C on __Field {%s}"

@@ -6,7 +6,7 @@ import Model
 /// Serves GraphQL over WebSocket to one client, using the subprotocol `graphql-transport-ws`.
 ///
 /// Every subscription runs in its own broker session. This lets a client subscribe to a topic several times, with
-/// different start positions. Each event is encoded once for all subscriptions with the same document and variables.
+/// different start positions. Each message is encoded once for all subscriptions with the same document and variables.
 ///
 /// Where the subprotocol's specification is silent, Roost behaves as follows:
 /// - A missing or unknown subprotocol closes the connection with 4406, and a binary message closes it with 4400.
@@ -127,6 +127,7 @@ package final class GraphQLConversation: Dialect {
         do throws(GraphQLError) {
             try checkSize(adding: plan)
             let operation = try GraphQLOperation(id: id, number: number, plan: plan)
+            try checkDuplicates(of: operation)
             operations[id] = operation
             numbers[number] = id
             return startOperation(operation)
@@ -147,6 +148,27 @@ package final class GraphQLConversation: Dialect {
             throw GraphQLError(
                 "the \(kind) of a connection may have at most \(limit >> 20) MiB in total; send fewer or smaller ones",
                 code: "QUERY_TOO_COMPLEX")
+        }
+    }
+
+    /// Throws if the connection already has too many subscriptions to the same presence events or metrics.
+    private func checkDuplicates(of operation: GraphQLOperation) throws(GraphQLError) {
+        let count: Int
+        let subject: String
+        if let topic = operation.presenceTopic {
+            count = operations.values.count { $0.presenceTopic == topic }
+            subject = "the presence of one topic"
+        } else if operation.followsMetrics {
+            count = operations.values.count { $0.followsMetrics }
+            subject = "the metrics"
+        } else {
+            return
+        }
+        let limit = GraphQLLimits.duplicateSubscriptions
+        guard count < limit else {
+            throw GraphQLError(
+                "a connection may have at most \(limit) subscriptions to \(subject); end one first",
+                at: operation.location, code: Refusal.subscriptionLimit(limit).code)
         }
     }
 

@@ -50,6 +50,9 @@ struct GraphQLOperation {
         return subscribe.filters.first?.exact
     }
 
+    /// Whether this is a subscription to the node's metrics.
+    var followsMetrics: Bool { if case .followFigures? = source { true } else { false } }
+
     /// The key under which the subscription's events appear in `data`: the field's alias or name.
     var responseKey: String { plan.subscriptionField?.responseKey ?? "" }
 

@@ -27,6 +27,10 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// How many times a subscription may select the same field under different aliases. Without this limit, a client
     /// could make each event contain many copies of the published message.
     static let subscriptionAliases = 2
+    /// How many subscriptions of one connection may watch the presence of the same topic, and how many may watch the
+    /// metrics. The limit is low, because the node encodes these events separately for each subscription. Further
+    /// subscriptions are refused.
+    static let duplicateSubscriptions = 8
     /// The memory limit for all subscriptions of one connection, in bytes.
     static let subscriptionBytes = 4 << 20
     /// The memory limit for all pending queries and mutations of one connection, in bytes.
