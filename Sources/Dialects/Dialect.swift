@@ -45,7 +45,8 @@ package protocol Dialect: AnyObject {
     var messageLimit: Int? { get }
 
     /// Whether even a short message can be expensive to process. If so, the connection yields to other connections
-    /// after every message. Default: false.
+    /// after every message. It also delays ``stepsAfterYield()`` while the client has too many unread replies.
+    /// Default: false.
     var hasCostlyMessages: Bool { get }
 
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default: false.

@@ -1,12 +1,13 @@
 """Tests that a small GraphQL request cannot stop a node, or take much of its time or memory."""
 
 import json
+from contextlib import closing
 
 import pytest
 
 from cluster import Cluster, eventually
 from live import LIMIT, connect
-from wire import masked
+from wire import Wire, masked
 
 
 @pytest.fixture
@@ -129,3 +130,27 @@ def test_pipelined_operations_wait_until_the_client_reads_their_results():
             eventually("the client is congested", lambda: node.metric("roost_slow_consumers_total") >= 1)
             assert node.metric("roost_client_messages_total") < count
             assert [json.loads(socket.recv(LIMIT))["type"] for _ in range(2 * count)] == ["next", "complete"] * count
+
+
+def test_operations_that_have_their_data_wait_until_the_client_reads(tmp_path, connect_client):
+    count, copies, size = 12, 100, 40_000
+    query = '{ history(topic: "t", last: 1) { messages { %s } } }' % aliases("data", copies)
+    operations = [{"type": "subscribe", "id": str(number), "payload": {"query": query}} for number in range(count)]
+    (tmp_path / "roost.yaml").write_text("loops: 1\n")
+    with Cluster(1, "--config", str(tmp_path / "roost.yaml")) as cluster:
+        node = cluster[0]
+        other = connect_client(node)
+        other.create("t")
+        other.publish("t", "x" * size)
+        with closing(Wire(node, "/graphql/ws", buffer=4_096, subprotocol="graphql-transport-ws")) as wire:
+            messages = [{"type": "connection_init"}, *operations]
+            wire.socket.sendall(b"".join(masked(0x81, json.dumps(message).encode()) for message in messages))
+            eventually("the client is congested", lambda: node.metric("roost_slow_consumers_total") >= 1)
+            # Each round trip gives the event loop a chance to continue an operation.
+            for _ in range(count):
+                other.ask("list-topic")
+            assert node.metric("roost_bytes_sent_total") < 3.5 * copies * size
+            kinds = []
+            while kinds.count("complete") < count:
+                kinds += [json.loads(text)["type"] for text in wire.receive(1 << 20)]
+            assert kinds == ["connection_ack"] + ["next", "complete"] * count

@@ -12,7 +12,7 @@ from live import LIMIT
 class Wire:
     """One connection with a small receive buffer. It reads only when `receive` is called."""
 
-    def __init__(self, node, path="/live", buffer=None, token=None):
+    def __init__(self, node, path="/live", buffer=None, token=None, subprotocol=None):
         host, port = node.front.split(":")
         self.socket = socket.socket()
         if buffer:
@@ -23,9 +23,10 @@ class Wire:
         self._held = b""
         key = base64.b64encode(os.urandom(16)).decode()
         target = f"{path}?token={token}" if token else path
+        offer = f"Sec-WebSocket-Protocol: {subprotocol}\r\n" if subprotocol else ""
         self.socket.sendall(
             f"GET {target} HTTP/1.1\r\nHost: {node.front}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-            f"Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\n\r\n".encode()
+            f"{offer}Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\n\r\n".encode()
         )
         while b"\r\n\r\n" not in self._held:
             self._held += self._some(4096)

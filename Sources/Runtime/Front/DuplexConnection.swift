@@ -48,6 +48,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
     private var pendingLogin: PendingLogin?
+    /// Whether the protocol adapter has work (``DialectStep/yield``) that waits until the client has read its replies.
+    private var isDialectWaitingForRoom = false
     /// How long the node pauses decoding a client's input after many messages that give the broker no work, such as
     /// pings (``NoOpMessages``).
     private static let restTime = TimeAmount.milliseconds(2)
@@ -116,7 +118,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     private var status: Input.Connection { Input.Connection(stage, hasSocket: transport != nil) }
 
-    override var hasPostponedWork: Bool { input.hasWork(on: status) }
+    override var hasPostponedWork: Bool { input.hasWork(on: status) || (isDialectWaitingForRoom && transport != nil) }
 
     private func scheduleTurn() {
         if let waitingBytes = input.requestTurn(on: status) { loop.input.enqueue(self, waitingBytes: waitingBytes) }
@@ -402,16 +404,26 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         while hasWork, !input.hasPostponedRequests {
             guard loop.input.runIfTimeIsLeft({ hasWork = continueDialect() }) else { break }
         }
-        guard hasWork, stage == .open else { return }
+        if hasWork, stage == .open { postponeDialectWork() }
+    }
+
+    /// Queues the protocol adapter's remaining work behind the postponed requests.
+    private func postponeDialectWork() {
         // Requests that queue up behind this step are new. The arrival of an earlier queue does not apply to them.
         if !input.hasPostponedRequests { arrival = .max }
         input.postpone(requests: [.step(.yield)])
         scheduleTurn()
     }
 
-    /// Lets the protocol adapter do one piece of its work. Returns whether work remains.
+    /// Lets the protocol adapter do one piece of its work. Returns whether the caller must ask for another piece.
     private func continueDialect() -> Bool {
         guard stage == .open else { return false }
+        // One piece of costly work can produce megabytes of output. If the client does not read its replies, stop until
+        // `hasRoom()` is called.
+        if dialect.hasCostlyMessages, input.isPaused(for: .unreadReplies) {
+            isDialectWaitingForRoom = true
+            return false
+        }
         var steps = dialect.stepsAfterYield()
         let hasWork = if case .yield? = steps.last { true } else { false }
         if hasWork { steps.removeLast() }
@@ -530,6 +542,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     override func hasRoom() {
         let wasReading = mayRead
         input.markRepliesRead()
+        if isDialectWaitingForRoom {
+            isDialectWaitingForRoom = false
+            postponeDialectWork()
+        }
         if !wasReading { setReading(mayRead) }
     }
 
