@@ -68,4 +68,29 @@ struct CentrifugoConversationTests {
         #expect(record(conversation.stepsAfterYield()) == ["token", "other", "yield"])
         #expect(record(conversation.stepsAfterYield()) == ["token"])
     }
+
+    @Test("runs the commands that wait for a turn before a malformed frame closes the connection")
+    func malformedFrameWaits() {
+        var context = ConversationContext(node: "a", cluster: "c") { WallTime(milliseconds: 0) }
+        context.centrifugo = Authority()
+        let conversation = CentrifugoConversation(context, query: "")
+        for case .request(let request) in conversation.steps(for: Array(#"{"id":1,"connect":{"token":"a"}}"#.utf8)) {
+            _ = conversation.steps(for: .authenticated(Principal(user: "", roles: [])), to: request.reference)
+        }
+        let call = #"{"id":3,"rpc":{"method":"a"}}"#
+        let frames = [#"{"id":2,"refresh":{"token":"a"}}"#, call, "[]", call]
+
+        var steps = frames.flatMap { conversation.steps(for: Array($0.utf8)) }
+        steps += conversation.stepsAfterYield()
+
+        let words = steps.map { step -> String in
+            switch step {
+            case .yield: "yield"
+            case .request: "request"
+            case .close(let code, _): "close \(code)"
+            default: "other"
+            }
+        }
+        #expect(words == ["yield", "request", "request", "close 3501"])
+    }
 }

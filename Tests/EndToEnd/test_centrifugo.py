@@ -13,11 +13,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import cent
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from centrifugo import API_KEY, CONFIGURATION, Raw, address, api, client, flags, publish, signed, subscribe
 from cluster import BINARY, LIMIT, Cluster, eventually
 from live import Refused, live
-from tokens import auth_flags, token
+from tokens import auth_flags, es384_token, token
+from wire import masked
 
 ADMIN = token("root", ["admin"])
 both_formats = pytest.mark.parametrize("protobuf", [False, True], ids=["json", "protobuf"])
@@ -276,6 +279,29 @@ def test_a_malformed_frame_closes_the_connection(nodes, raw, frame):
     stranger = raw(nodes[0], subprotocols=["centrifuge-json" if isinstance(frame, str) else "centrifuge-protobuf"])
     stranger.socket.send(frame)
     assert stranger.frame() == {"close": 3501}
+
+
+@pytest.mark.parametrize(
+    "malformed, code", [(masked(0x81, b"[]"), 3501), (masked(0x83, b""), 1002)], ids=["command", "websocket"]
+)
+def test_the_commands_before_a_malformed_frame_run(tmp_path, raw, malformed, code):
+    key = ec.generate_private_key(ec.SECP384R1())
+    configuration = copy.deepcopy(CONFIGURATION)
+    public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    configuration["client"]["token"]["ecdsa_public_key"] = public.decode()
+    # These tokens are slow to verify, so the node needs several turns. The publish waits behind them.
+    commands = [{"id": 2, "refresh": {"token": es384_token(key, sub="bob", aud="app")}}] * 60
+    commands.append({"id": 3, "publish": {"channel": "plain:a", "data": 1}})
+    with Cluster(1, *flags(tmp_path, configuration), *auth_flags(tmp_path), token=ADMIN) as cluster:
+        reader, writer = raw(cluster[0], "ann"), raw(cluster[0], "bob")
+        assert reader.ask("subscribe", channel="plain:a") == {}
+        writer.socket.socket.sendall(masked(0x81, "\n".join(map(json.dumps, commands)).encode()) + malformed)
+        replies = []
+        while "close" not in (frame := writer.frame()):
+            replies.append(frame)
+        assert frame == {"close": code}
+        assert sum("refresh" in reply for reply in replies) == 60
+        assert reader.push()["pub"]["data"] == 1
 
 
 def test_tokens_expire_unless_they_are_refreshed(tmp_path, raw):

@@ -7,6 +7,9 @@ import json
 import subprocess
 import time
 
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, utils
+
 from cluster import BINARY
 
 PASSWORD = "correct horse battery staple"
@@ -49,3 +52,10 @@ def token(subject, roles=(), secret=SECRET, lifetime=3_600, algorithm="HS256", *
     signed = _part(head) + b"." + _part(body)
     signature = b"" if algorithm == "none" else hmac.new(secret.encode(), signed, hashlib.sha256).digest()
     return (signed + b"." + _part(signature)).decode()
+
+
+def es384_token(key, **claims):
+    """Creates a token that is signed with a private P-384 key."""
+    signed = _part({"alg": "ES384"}) + b"." + _part(claims)
+    numbers = utils.decode_dss_signature(key.sign(signed, ec.ECDSA(hashes.SHA384())))
+    return (signed + b"." + _part(b"".join(number.to_bytes(48, "big") for number in numbers))).decode()

@@ -70,12 +70,21 @@ final class WebSocketConnection: DuplexConnection {
             default: break
             }
             if error.isOfCompression { loop.counters[.inflateRefusals] += 1 }
-            close(error.code, reason(for: error))
+            close(after: error)
+            return bytes.count
+        }
+    }
+
+    /// Closes the connection once the messages before the violation have been processed.
+    private func close(after violation: ProtocolViolation) {
+        let explanation = reason(for: violation)
+        var requests: [(connection: ConnectionID, request: Request)] = []
+        submitLast(&requests) { [unowned self] in
+            close(violation.code, explanation)
             // After a protocol violation, all input is ignored, even the client's close frame (RFC 6455 §7.1.7). Close
             // only the sending side. A full close could cause a TCP reset, and the client could then miss the node's
             // close frame.
             transport?.closeOutput()
-            return bytes.count
         }
     }
 

@@ -92,7 +92,7 @@ package final class CentrifugoConversation: Dialect {
         do {
             for command in try outbox.format.commands(in: frame) { runOrEnqueue(command) }
         } catch {
-            outbox.fail(CentrifugoError(.protocolViolation, error.sentence))
+            runOrEnqueue(CentrifugoCommand(id: 0, action: .malformed(reason: error.sentence), size: frame.count))
         }
         return outbox.drainSteps()
     }
@@ -136,6 +136,7 @@ package final class CentrifugoConversation: Dialect {
         let first = outbox.stepCount
         do throws(CentrifugoError) {
             switch (stage, command.action) {
+            case (_, .malformed(let reason)): return outbox.fail(CentrifugoError(.protocolViolation, reason))
             case (.new, .connect(let request)): connect(request, id: command.id)
             case (.new, _), (.requested, _), (_, .connect):
                 throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")

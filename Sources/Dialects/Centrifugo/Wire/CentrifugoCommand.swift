@@ -16,6 +16,8 @@ struct CentrifugoCommand {
         case rpc(method: String, CentrifugoData?)
         case send
         case inChannel(String, ChannelAction)
+        /// Stands for a frame that could not be decoded. It closes the connection when its turn comes.
+        case malformed(reason: String)
     }
 
     enum ChannelAction {
