@@ -153,6 +153,18 @@ struct PresenceTests {
         #expect(bench.lines(client).isEmpty)
     }
 
+    @Test("sends the count before the next event if a topic had too many members only for a moment")
+    func briefCrowd() {
+        let bench = bench { $0.presence.listedMembers = 3 }
+        let client = join(bench, 0)
+        bench.tellPresence((1...3).map { member("x\($0)") })
+        #expect(bench.lines(client) == ["joined room x1", "joined room x2"])
+        bench.tellPresence((1...2).map { .remove(member("x\($0)").key) })
+        #expect(bench.lines(client) == ["count room 4", "left room x1", "left room x2"])
+        bench.wait(.seconds(1))
+        #expect(bench.lines(client).isEmpty)
+    }
+
     @Test("tells the others who types, until the message comes, they say so, fall silent or go")
     func typing() {
         let bench = bench()

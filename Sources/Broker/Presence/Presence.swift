@@ -238,7 +238,11 @@ package struct Presence {
             }
             return
         }
-        if owedCounts.removeValue(forKey: name) != nil { turn.cancel(.presenceCount(name)) }
+        if owedCounts[name] != nil {
+            // The observers have missed events. Only the count tells them that their member lists are outdated.
+            turn.cancel(.presenceCount(name))
+            countIsDue(name, &turn)
+        }
         for connection in observers { turn.emit(.notify(connection, .presence(event))) }
     }
 
