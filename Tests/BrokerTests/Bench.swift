@@ -35,6 +35,8 @@ final class Bench {
     var peerMessages: [(peerMessage: PeerMessage, node: NodeID, loop: Int)] = []
     /// If false, the test must call the shard's method `sendingConfirmed` itself.
     var confirmsSending = true
+    /// While this is set, the lookups of presence lists are collected here instead of being answered.
+    var heldPresenceLists: [ReadID]?
     /// What is measured for clients that do not answer pings.
     var silent: [ConnectionID: OutputState] = [:]
     /// Pings without an answer.
@@ -339,6 +341,10 @@ final class Bench {
     }
 
     private func listPresence(_ id: ReadID, _ name: TopicName, _ limit: Int) {
+        guard heldPresenceLists == nil else {
+            heldPresenceLists?.append(id)
+            return
+        }
         let found = presences.filter { $0.key.scope == PresenceScope(kind: .member, topic: name) }
         let members = found.sorted { $0.key < $1.key }.map {
             PresenceList.Member(node: "home", connection: $0.key.connection, entry: $0.value)

@@ -165,6 +165,23 @@ struct PresenceTests {
         #expect(bench.lines(client).isEmpty)
     }
 
+    @Test("looks up four lists of a session at a time, and lets the session catch up meanwhile")
+    func slowLists() throws {
+        let bench = bench()
+        bench.create("news")
+        bench.publish("news", "1")
+        bench.deliver()
+        let client = bench.open(0)
+        bench.heldPresenceLists = []
+        for _ in 0..<6 { bench.send(.presence(topic("room")), from: client) }
+        #expect(bench.heldPresenceLists?.count == 4)
+        bench.send(.follow("news", since: .start(.beginning)), from: client)
+        #expect(bench.reads.map(\.read.topic) == [topic("news")])
+        let first = try #require(bench.heldPresenceLists?.first)
+        bench.run { $0.presenceListed(first, .success(PresenceList(members: [], count: 0)), into: &$1) }
+        #expect(bench.heldPresenceLists?.count == 5)
+    }
+
     @Test("tells the others who types, until the message comes, they say so, fall silent or go")
     func typing() {
         let bench = bench()

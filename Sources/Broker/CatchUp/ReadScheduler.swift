@@ -18,10 +18,12 @@ package final class ReadScheduler {
         self.authorizer = authorizer
     }
 
-    /// Starts queued reads, up to the limit of concurrent reads.
+    /// Starts queued reads, up to the limit of concurrent reads. Presence lists have their own limit of the same size.
     func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let limit = context.settings.reads.perConnection
         while !context.sessions[sessionIndex].isCongested,
-            let job = context.sessions[sessionIndex].reads.dequeue(limit: context.settings.reads.perConnection)
+            let job = context.sessions[sessionIndex].presenceLists.dequeue(limit: limit)
+                ?? context.sessions[sessionIndex].reads.dequeue(limit: limit)
         { guard starter?.start(job, sessionIndex, &turn) == true else { return } }
     }
 

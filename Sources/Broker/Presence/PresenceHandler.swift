@@ -73,9 +73,9 @@ final class PresenceHandler {
             authorizer.isWaiting(sessionIndex, for: name)
                 || authorizer.authorize(.read, name, reference, sessionIndex, &turn) != nil
         else { return }
-        // The answer can be large, so the request waits in the session's read queue, like a history request.
+        // The answer can be large, so the request waits in a queue, like a history request.
         context.sessions[sessionIndex].deferReply()
-        context.sessions[sessionIndex].reads.enqueue(.presence(reference, name), bytes: reference.pendingBytes)
+        context.sessions[sessionIndex].presenceLists.enqueue(.presence(reference, name), bytes: reference.pendingBytes)
         reads.startReads(sessionIndex, &turn)
     }
 
@@ -92,7 +92,7 @@ final class PresenceHandler {
             return turn.refuse(refusal, connection, reference)
         }
         let id = turn.newRead(for: .presence(connection, reference, name))
-        context.sessions[sessionIndex].reads.readStarted()
+        context.sessions[sessionIndex].presenceLists.readStarted()
         let options = context.sessions[sessionIndex].subscriptions[TopicFilter(name)]?.occupancy ?? []
         let limit =
             options.contains(.observesUsers)
@@ -106,7 +106,7 @@ final class PresenceHandler {
             let sessionIndex = context.sessions.index(of: connection)
         else { return }
         context.sessions[sessionIndex].completeDeferredReply()
-        context.sessions[sessionIndex].reads.readEnded()
+        context.sessions[sessionIndex].presenceLists.readEnded()
         let checked = authorizer.permitted(result, of: name, generation: nil, sessionIndex, &turn)
         // A session may list the members of a topic that it has subscribed to, even if the topic does not exist yet.
         // The permission check above fails for a missing topic, so ignore the check in this case.

@@ -33,7 +33,7 @@ package struct Session {
     var isClosed = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
-    /// The memory held by pending requests, in bytes. Queued reads are counted separately, in ``reads``.
+    /// The memory held by pending requests, in bytes. Queued reads and presence lists are counted separately.
     private var heldBytes = 0
     /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
     /// answered. It is reset when `count` reaches 0.
@@ -46,6 +46,9 @@ package struct Session {
     var pendingStarts = 0
     /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
+    /// The session's requests for presence lists, running and queued. A list can wait a long time behind presence
+    /// events, so these requests have their own queue and do not hold up ``reads``.
+    var presenceLists = SessionReads<ReadJob>()
     /// The local sequence number of the session's last write. Most later requests of the session wait until that write
     /// has been delivered to subscribers. This slows down a client whose messages are costly to deliver.
     private(set) var lastWrite: UInt64 = 0
@@ -79,7 +82,7 @@ package struct Session {
 
     /// The memory held by the session's pending requests, in bytes. It is limited by
     /// ``ShardSettings/ConnectionSettings/pendingBytes``.
-    var pendingBytes: Int { heldBytes + reads.byteCount + consumerRequests.bytes }
+    var pendingBytes: Int { heldBytes + reads.byteCount + presenceLists.byteCount + consumerRequests.bytes }
 
     /// Adds a pending request's data to ``pendingBytes``.
     mutating func hold(bytes: Int) { heldBytes += bytes }
