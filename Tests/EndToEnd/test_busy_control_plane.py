@@ -1,4 +1,5 @@
-"""A node answers gossip while its control plane is busy, for example with a snapshot of many topics."""
+"""A node's control plane can be busy for seconds, for example with a snapshot of many topics. Meanwhile, the node
+answers gossip, and limits the data that waits for the control plane."""
 
 import contextlib
 import ctypes
@@ -8,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from cluster import Cluster, eventually, living
-from live import live
+from live import Refused, live
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 WAIT_FOR_THREADS = 0x40000000  # __WALL
+MEGABYTE = "x" * 1_000_000
 libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -60,3 +62,24 @@ def test_a_node_stays_alive_while_its_control_plane_is_busy():
         with live(peer) as client:
             client.create("after")
         cluster.await_topic("after")
+
+
+def refusal(client, method, **attributes):
+    """Sends a request. Returns the error as text, or an empty text if the request succeeds."""
+    try:
+        client.ask(method, **attributes)
+    except Refused as refused:
+        return str(refused)
+    return ""
+
+
+def test_publishes_are_refused_while_too_many_wait_for_the_control_plane():
+    with Cluster(1) as cluster, live(cluster[0], compression=None) as client:
+        client.create("t", durability="memory")
+
+        def publish():
+            return refusal(client, "publish", topicName="t", message=MEGABYTE, ack="accepted")
+
+        with frozen(control_thread(cluster[0])):
+            assert any("wait to be replicated" in publish() for _ in range(100))
+        eventually("the node accepts publishes again", lambda: not publish())

@@ -60,13 +60,15 @@ package final class ControlDriver: Sendable {
         var hasLanes = false
         /// Whether the inbox holds a report of a disk sync that was not urgent enough to wake the control loop.
         var hasQuietSync = false
-        /// The approximate size, in bytes, of the records that were queued without waking the control loop.
-        var quietBytes = 0
+        /// The approximate size, in bytes, of the records in the inbox.
+        var recordBytes = 0
         /// When the loop last began to process the inbox.
         var lastRun: MonotonicTime
 
         /// When more than this many bytes of records are queued (1 MiB), the control loop is woken.
         static let quietByteLimit = 1 << 20
+        /// When more than this many bytes of records are queued (64 MiB), the node refuses writes.
+        static let recordByteLimit = 64 << 20
 
         init(at now: MonotonicTime) { lastRun = now }
 
@@ -84,7 +86,7 @@ package final class ControlDriver: Sendable {
         /// Removes and returns all inputs.
         mutating func drain() -> [ControlPlane.Input] {
             append([])
-            (hasQuietSync, quietBytes) = (false, 0)
+            (hasQuietSync, recordBytes) = (false, 0)
             return exchange(&inputs, with: [])
         }
 
@@ -151,6 +153,9 @@ package final class ControlDriver: Sendable {
     /// When the loop last began to process its inputs.
     var lastRun: MonotonicTime { inbox.withLock { $0.lastRun } }
 
+    /// Whether the loop keeps up with new records. Writes must be refused while it does not.
+    var hasRoom: Bool { inbox.withLock { $0.recordBytes <= Inbox.recordByteLimit } }
+
     /// Enqueues an input and wakes the loop. Can be called from any thread.
     package func post(_ input: ControlPlane.Input) { post([input]) }
 
@@ -176,8 +181,8 @@ package final class ControlDriver: Sendable {
     func enqueue(sequenced batch: [Sequenced], bytes: Int) -> Bool {
         inbox.withLock { inbox in
             inbox.append(sequenced: batch)
-            inbox.quietBytes += bytes
-            return inbox.requestWake(if: inbox.hasLanes || inbox.quietBytes > Inbox.quietByteLimit)
+            inbox.recordBytes += bytes
+            return inbox.requestWake(if: inbox.hasLanes || inbox.recordBytes > Inbox.quietByteLimit)
         }
     }
 

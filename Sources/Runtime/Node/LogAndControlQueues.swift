@@ -25,7 +25,12 @@ final class LogAndControlQueues: RecordQueues {
         }
     }
 
-    var hasRoom: Bool { state.withLock { $0.log }?.hasRoom ?? true }
+    var trouble: String? {
+        let (log, control) = state.withLock { ($0.log, $0.control) }
+        if log?.hasRoom == false { return "too many messages wait for this node's disk: try again soon" }
+        if control?.hasRoom == false { return "too many messages wait to be replicated by this node: try again soon" }
+        return nil
+    }
 
     func enqueue(_ batch: [Sequenced]) {
         state.withLock { state in

@@ -6,8 +6,8 @@ import Synchronization
 
 /// The input queues of the log thread and the control plane. Every new record goes to both.
 package protocol RecordQueues: Sendable {
-    /// Whether the write backlog is within its limit.
-    var hasRoom: Bool { get }
+    /// Why writes must be refused because a queue is full; nil if all queues have room.
+    var trouble: String? { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
     /// Wakes the log thread and the control plane if queued batches are waiting for them. Call this without holding the
@@ -135,7 +135,7 @@ package final class SharedLedger: Sendable {
                 ?? (state.mailboxes.isFull
                     ? "too many messages wait to be delivered on this node: try again soon" : nil)
         }
-        return trouble ?? (queues.hasRoom ? nil : "too many messages wait for this node's disk: try again soon")
+        return trouble ?? queues.trouble
     }
 
     /// Why the node cannot delete topics at present; nil if it can. Deletions can be possible even while publishes are

@@ -118,7 +118,7 @@ struct SharedLedgerTests {
 /// Discards records. For each wakeup, reports whether waking the log thread is deferred.
 private struct WakeupRecorder: RecordQueues {
     let woken: @Sendable (_ defersLog: Bool) -> Void
-    let hasRoom = true
+    let trouble: String? = nil
 
     func enqueue(_ batch: [Sequenced]) {}
 
