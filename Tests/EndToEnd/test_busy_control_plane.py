@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster import Cluster, eventually, living
+from bystanders import memory
+from cluster import LIMIT, Cluster, eventually, living
 from live import Refused, live
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
@@ -83,3 +84,40 @@ def test_publishes_are_refused_while_too_many_wait_for_the_control_plane():
         with frozen(control_thread(cluster[0])):
             assert any("wait to be replicated" in publish() for _ in range(100))
         eventually("the node accepts publishes again", lambda: not publish())
+
+
+def test_requests_are_refused_while_too_many_wait_for_the_control_plane():
+    with Cluster(2) as cluster, live(cluster[0], compression=None) as client, live(cluster[1]) as responder:
+        client.create("t")
+        cluster.await_topic("t")
+        responder.subscribe("t", respond=True)
+
+        def request():
+            # A request that has timed out no longer counts towards the limits on pending requests.
+            return refusal(client, "request", topicName="t", message=MEGABYTE, timeout=20)
+
+        eventually("a request is sent", lambda: "REQUEST_TIMEOUT" in request())
+        with frozen(control_thread(cluster[0])):
+            assert any("RATE_LIMIT_EXCEEDED" in request() for _ in range(100))
+        eventually("requests are sent again", lambda: "REQUEST_TIMEOUT" in request())
+
+
+def test_a_message_for_many_groups_on_another_node_is_not_copied_for_all_at_once(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(2) as cluster, live(cluster[0], compression=None) as client, contextlib.ExitStack() as stack:
+        client.create("t")
+        cluster.await_topic("t")
+        members = [stack.enter_context(live(cluster[1], compression=None)) for _ in range(120)]
+        for number, member in enumerate(members):
+            member.subscribe("t", group=f"g{number}")
+        before = memory(cluster[0], "VmHWM")
+        with frozen(control_thread(cluster[0])):
+            client.publish("t", MEGABYTE, ack="accepted")
+            # A request for a topic's messages waits until the event loop has dispatched the message.
+            client.history("t")
+            assert memory(cluster[0], "VmHWM") - before < 80 << 20
+        for member in members:
+            # A member that waits for several seconds gets a cursor notice first.
+            while (frame := member.events.get(timeout=LIMIT))["type"] == "cursor":
+                pass
+            assert frame["data"] == MEGABYTE

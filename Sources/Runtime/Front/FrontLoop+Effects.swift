@@ -36,9 +36,7 @@ extension FrontLoop {
         case .announce(let changes): services.announce(changes)
         case .confirmAnnouncements(let id):
             services.confirmAnnouncements(loop: index) { [port] in port.run { $0.interestConfirmed(id) } }
-        case .peerMessage(let peerMessage, let node, let loop):
-            if case .reply(_, let payload, _, _) = peerMessage { queuedReplies.add(payload) }
-            services.send(peerMessage, to: node, loop: loop, from: index)
+        case .peerMessage(let peerMessage, let node, let loop): sendPeerMessage(peerMessage, to: node, loop: loop)
         case .confirmSending: services.afterSending { [port] in port.run { $0.sendingConfirmed() } }
         case .presence(let id, let topic, let limit):
             enqueue(id, as: .presenceList) { [services, port] in
@@ -57,6 +55,26 @@ extension FrontLoop {
         case .close(let connection, let code, let reason): close(connection, code, reason)
         case .evict(let connection): evictSoon(connection)
         case .freeIndex(let connection): freeIndex(of: connection)
+        }
+    }
+
+    private func sendPeerMessage(_ message: PeerMessage, to node: NodeID, loop: Int) {
+        if case .reply(_, let payload, _, _) = message { queuedReplies.add(payload) }
+        guard node == ledger.origin.node || outgoingPayloads.admit(message) else {
+            return port.run { $0.returnUndelivered(message) }
+        }
+        services.send(message, to: node, loop: loop, from: index)
+        confirmOutgoingPayloads()
+    }
+
+    /// Asks the control plane to confirm that it has handled this loop's messages, if enough of them are unconfirmed.
+    private func confirmOutgoingPayloads() {
+        guard outgoingPayloads.startConfirmationIfDue() else { return }
+        services.afterSending { [port] in
+            port.run { loop in
+                loop.outgoingPayloads.confirmationArrived()
+                loop.confirmOutgoingPayloads()
+            }
         }
     }
 

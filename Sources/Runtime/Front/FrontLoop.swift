@@ -45,6 +45,7 @@ package final class FrontLoop {
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
+    var outgoingPayloads = OutgoingPayloads()
     private var jobs = ServiceQueues()
     private var sharedReads = SharedReads()
     private var sharedReport = SharedReport()
