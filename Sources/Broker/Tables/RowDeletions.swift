@@ -5,9 +5,17 @@ import Model
 /// A deletion takes time: the delete event includes the row's last value, and the node must read that value from the
 /// log. Later publishes wait, so that they do not overtake the deletion.
 package struct RowDeletions {
+    /// The maximum memory of the delayed publishes of all tables together: 64 MiB. The limit of each connection is not
+    /// enough, because a publish keeps waiting after its connection has closed.
+    private static let byteLimit = 64 << 20
+    /// The approximate memory of a delayed publish without its payload.
+    private static let overhead = 512
+
     private let readBytes: Int
     /// The delayed publishes of each table. A table has an entry only while a publish is waiting.
     private var queues: [TopicName: RowDeletionQueue] = [:]
+    /// The approximate memory of the publishes in `queues`.
+    private var byteCount = 0
 
     /// - Parameter readBytes: the maximum number of bytes to read when the last value of a row is looked up.
     package init(readBytes: Int) { self.readBytes = readBytes }
@@ -16,11 +24,14 @@ package struct RowDeletions {
     package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
 
     /// Whether a table accepts no more publishes for now.
-    package func isFull(_ table: TopicName) -> Bool { queues[table]?.isFull == true }
+    package func isFull(_ table: TopicName) -> Bool { byteCount >= Self.byteLimit || queues[table]?.isFull == true }
 
     package mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
         queues[entry.topic, default: RowDeletionQueue()].append(draft, entry)
+        byteCount += Self.cost(of: entry)
     }
+
+    private static func cost(of entry: PublishBatch.Entry) -> Int { overhead + entry.heldBytes }
 
     /// Starts to read the last values of the rows that are waiting to be deleted. The reads see the table as of the
     /// local sequence number `last`.
@@ -52,6 +63,7 @@ package struct RowDeletions {
             // message is on disk.
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             sessions.release(bytes: entry.heldBytes, of: entry.connection)
+            byteCount -= Self.cost(of: entry)
             batch.drafts.append(draft)
             batch.entries.append(entry)
         }
@@ -69,6 +81,7 @@ package struct RowDeletions {
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)
             sessions.release(bytes: entry.heldBytes, of: entry.connection)
+            byteCount -= Self.cost(of: entry)
             turn.refuse(.topicUnknown(table), entry.connection, entry.reference)
         }
     }

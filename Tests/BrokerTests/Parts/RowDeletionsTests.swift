@@ -6,7 +6,8 @@ import Testing
 struct RowDeletionsTests {
     private let table = topic("table")
 
-    private func append(_ event: RowEvent, _ key: String, to deletions: inout RowDeletions) {
+    private func append(_ event: RowEvent, _ key: String, to deletions: inout RowDeletions, in name: TopicName? = nil) {
+        let table = name ?? self.table
         let draft = Draft(
             topic: table, event: event.rawValue, key: key, publisher: "alice", source: "s1", messageID: nil,
             timeToLive: nil, payload: event == .delete ? Message.null : Array("{}".utf8),
@@ -37,5 +38,17 @@ struct RowDeletionsTests {
         #expect(deletions.isFull(table))
         deletions.tableEnded(table, &sessions, &turn)
         #expect(turn.effects.count == 1_024 && !deletions.isBlocking(table))
+    }
+
+    @Test("are limited for all tables together")
+    func totalLimit() {
+        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
+        for name in (0..<128).map({ topic("table\($0)") }) {
+            #expect(!deletions.isFull(table))
+            for _ in 0..<1_024 { append(.delete, "a", to: &deletions, in: name) }
+        }
+        #expect(deletions.isFull(table))
+        deletions.tableEnded(topic("table0"), &sessions, &turn)
+        #expect(!deletions.isFull(table))
     }
 }
