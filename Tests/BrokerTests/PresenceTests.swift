@@ -182,6 +182,20 @@ struct PresenceTests {
         #expect(bench.heldPresenceLists?.count == 5)
     }
 
+    @Test("makes observers fetch the list only once a second if the number of members hovers at the limit")
+    func hovering() {
+        let bench = bench { $0.presence.listedMembers = 3 }
+        let client = join(bench, 0)
+        bench.tellPresence((1...2).map { member("x\($0)") })
+        _ = bench.lines(client)
+        for _ in 0..<10 { bench.tellPresence([member("x3"), .remove(member("x3").key)]) }
+        #expect(bench.lines(client) == ["count room 4", "left room x3"])
+        bench.wait(.seconds(1))
+        #expect(bench.lines(client) == ["count room 3"])
+        bench.tellPresence([.remove(member("x2").key)])
+        #expect(bench.lines(client) == ["left room x2"])
+    }
+
     @Test("tells the others who types, until the message comes, they say so, fall silent or go")
     func typing() {
         let bench = bench()

@@ -23,6 +23,8 @@ package struct Presence {
     /// The member counts that are waiting to be sent. In a topic with many members, clients get the number of members
     /// instead of an event for each join and leave.
     private var owedCounts: [TopicName: Int] = [:]
+    /// The topics whose count timer is running, but whose count was sent early.
+    private var earlyCounts: Set<TopicName> = []
     /// The connections that receive typing events, in the order in which they subscribed.
     private var typingObservers = FilterTree<ConnectionList>()
     /// The connections whose users are typing.
@@ -232,16 +234,18 @@ package struct Presence {
     private mutating func notifyObservers(of event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
         guard let observers = observers[name] else { return }
-        guard event.count <= settings.presence.listedMembers else {
-            if owedCounts.updateValue(event.count, forKey: name) == nil {
+        // A count that is followed by an event makes clients fetch the member list. Allow that only once per timer.
+        let mustWait = owedCounts[name] != nil && earlyCounts.contains(name)
+        guard event.count <= settings.presence.listedMembers, !mustWait else {
+            if owedCounts.updateValue(event.count, forKey: name) == nil, !earlyCounts.contains(name) {
                 turn.schedule(.presenceCount(name), at: turn.now.monotonic + settings.presence.countDelay)
             }
             return
         }
         if owedCounts[name] != nil {
             // The observers have missed events. Only the count tells them that their member lists are outdated.
-            turn.cancel(.presenceCount(name))
-            countIsDue(name, &turn)
+            earlyCounts.insert(name)
+            sendOwedCount(name, &turn)
         }
         for connection in observers { turn.emit(.notify(connection, .presence(event))) }
     }
@@ -249,6 +253,11 @@ package struct Presence {
     /// Sends a topic's member count to its observers. In a large topic, the count replaces individual join and leave
     /// events.
     package mutating func countIsDue(_ name: TopicName, _ turn: inout Turn) {
+        earlyCounts.remove(name)
+        sendOwedCount(name, &turn)
+    }
+
+    private mutating func sendOwedCount(_ name: TopicName, _ turn: inout Turn) {
         guard let count = owedCounts.removeValue(forKey: name) else { return }
         for connection in observers[name] ?? ConnectionList() {
             turn.emit(.notify(connection, .presenceCount(name, count)))
