@@ -50,13 +50,15 @@ struct GroupTests {
         bench.lines(member.client).filter { $0.hasPrefix("work ") }
     }
 
-    func far(_ session: String, of name: String = "work", acknowledges: Bool = false) -> PresenceChange {
+    func far(
+        _ session: String, of name: String = "work", group: String = "g", acknowledges: Bool = false
+    ) -> PresenceChange {
         let key = PresenceKey(.groupMember, in: topic(name), connection: session)
         var state = ByteWriter()
         for number: UInt64 in [3, 7, 1] { state.varint(number) }
         state.u8(acknowledges ? 1 : 0)
         state.varint(30_000)
-        state.string("g")
+        state.string(group)
         return .set(key, PresenceEntry(user: "", since: WallTime(milliseconds: 1), state: state.bytes))
     }
 

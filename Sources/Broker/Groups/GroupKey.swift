@@ -7,12 +7,21 @@ import Model
 package struct GroupKey: Hashable, Comparable, Sendable {
     package let topic: TopicName
     package let name: String
+    /// `name` in Unicode Normalization Form C. Swift would normalize `name` for each hash and comparison, which is slow
+    /// for a name full of combining marks. So a key normalizes its name once, and then compares bytes.
+    private let composedName: String
+    private let nameHash: UInt32
     package let acknowledges: Bool
 
     package init(topic: TopicName, name: String, acknowledges: Bool) {
         self.topic = topic
         self.name = name
         self.acknowledges = acknowledges
+        var composed = name.utf8.allSatisfy { $0 < 0x80 } ? name : String(decoding: name.composedBytes, as: UTF8.self)
+        var hasher = Hasher()
+        composed.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
+        composedName = composed
+        nameHash = UInt32(truncatingIfNeeded: hasher.finalize())
     }
 
     init(_ topic: TopicName, _ options: Command.GroupOptions) {
@@ -27,7 +36,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
         func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
         for byte in topic.composed.text.utf8 { combine(byte) }
         combine(acknowledges ? 1 : 0)
-        for byte in name.composedBytes { combine(byte) }
+        for byte in composedName.utf8 { combine(byte) }
         return hash
     }
 
@@ -46,8 +55,26 @@ package struct GroupKey: Hashable, Comparable, Sendable {
         return mixed ^ mixed >> 31
     }
 
+    package func hash(into hasher: inout Hasher) {
+        hasher.combine(topic)
+        hasher.combine(nameHash)
+        hasher.combine(acknowledges)
+    }
+
+    package static func == (left: GroupKey, right: GroupKey) -> Bool {
+        left.acknowledges == right.acknowledges && left.hasSameName(as: right) && left.topic == right.topic
+    }
+
+    private func hasSameName(as other: GroupKey) -> Bool {
+        guard nameHash == other.nameHash else { return false }
+        var (own, others) = (composedName, other.composedName)
+        return own.withUTF8 { own in others.withUTF8 { own.elementsEqual($0) } }
+    }
+
     package static func < (left: GroupKey, right: GroupKey) -> Bool {
-        (left.topic, left.name, left.acknowledges ? 1 : 0) < (right.topic, right.name, right.acknowledges ? 1 : 0)
+        guard left.topic == right.topic else { return left.topic < right.topic }
+        if left.hasSameName(as: right) { return !left.acknowledges && right.acknowledges }
+        return left.composedName.utf8.lexicographicallyPrecedes(right.composedName.utf8)
     }
 }
 

@@ -25,6 +25,8 @@ package struct QueueGroups {
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
     /// The groups that have messages to dispatch or a log read to retry. They are processed at `dueAt`.
     private var groupsWithWork: Set<GroupKey> = []
+    /// The groups whose round has come, in the order in which they dispatch. One turn may not get through all of them.
+    private var dueGroups = ArrivalList<GroupKey>()
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
     /// Messages that have used up their attempts and are not yet written to the dead-letter topic.
@@ -150,6 +152,7 @@ package struct QueueGroups {
         guard let dispatcher = dispatchers.removeValue(forKey: key) else { return }
         for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
         groupsWithWork.remove(key)
+        dueGroups.remove(key)
         changed.remove(key)
         if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
         keysOfTopics[key.topic].remove(key)
@@ -161,7 +164,9 @@ package struct QueueGroups {
     /// stream, and reads the message from the log later.
     package mutating func offer(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
         if message.topic == GroupRecord.topic { return merge(item, message, &topics, &turn) }
-        for key in keysOfTopics[message.topic] ?? ArrivalList() where dispatchers[existing: key].isCaughtUp {
+        guard let keys = keysOfTopics[message.topic] else { return }
+        turn.countUpdates(keys.count)
+        for key in keys where dispatchers[existing: key].isCaughtUp {
             // If the group has no members or its queue is full, do not queue the message. The group reads it from the
             // log later.
             if dispatchers[existing: key].members.isEmpty || dispatchers[existing: key].isFull(waitingLimits) {
@@ -259,6 +264,7 @@ package struct QueueGroups {
     /// Sends waiting messages to members until no member has room.
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
+        turn.countUpdates(1)
         // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
         guard deadLetters.count < settings.groups.waiting, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
@@ -289,6 +295,7 @@ package struct QueueGroups {
     private mutating func sendToMember(
         _ work: GroupDispatcher.Work, of key: GroupKey, to address: ConnectionAddress, _ turn: inout Turn
     ) {
+        if let message = work.item.record.message { turn.countReceivers(1, of: message) }
         let number = turn.nextNumber()
         var given = work
         given.attempts += 1
@@ -422,11 +429,19 @@ package struct QueueGroups {
         return true
     }
 
-    /// Dispatches waiting messages and schedules the next round.
+    /// How much work the waiting groups may do in one turn, in the units of `Turn.servedReceivers`.
+    private static let workPerTurn = 1_024
+
+    /// Dispatches waiting messages, up to the work limit of one turn, and schedules the next round.
     package mutating func endRound(_ topics: inout Topics, _ turn: inout Turn) {
-        let waiting = groupsWithWork.sorted()
+        for key in groupsWithWork.sorted() { dueGroups.append(key) }
         groupsWithWork = []
-        for key in waiting { dispatch(key, &topics, &turn) }
+        let workLimit = turn.servedReceivers + Self.workPerTurn
+        while turn.servedReceivers < workLimit, let key = dueGroups.first {
+            dueGroups.remove(key)
+            dispatch(key, &topics, &turn)
+        }
+        if !dueGroups.isEmpty { wake(at: turn.now.monotonic + .milliseconds(1), &turn) }
         var next = min(shares.dueAt, recordsAt)
         if !deadLetters.isEmpty || reader.isStopped {
             next = min(next, turn.now.monotonic + settings.groups.retryDelay)

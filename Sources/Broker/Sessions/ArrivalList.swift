@@ -16,6 +16,9 @@ package struct ArrivalList<Element: Hashable>: Sequence {
 
     package var isEmpty: Bool { count == 0 }
 
+    /// The element that was added first.
+    var first: Element? { start < cells.count ? cells[start] : nil }
+
     func contains(_ element: Element) -> Bool { position(of: element) != nil }
 
     /// Adds an element at the end.

@@ -13,6 +13,7 @@ struct GroupSpellingTests {
         }
         #expect(Set(keys).count == 1)
         #expect(Set(keys.map { $0.loop(of: .max) }).count == 1)
+        #expect(keys.allSatisfy { key in !keys.contains { $0 < key } })
     }
 
     @Test("are two groups of consumers, each with its own subscription")
