@@ -1,4 +1,5 @@
 import Broker
+import JSON
 import Model
 import Testing
 
@@ -8,6 +9,7 @@ extension GroupTests {
     /// Creates 100 groups with one member each, on another node. Publishes 20 messages, but does not deliver them yet.
     private func crowd(settings: ShardSettings = ShardSettings()) -> Bench {
         let bench = Bench(settings: settings, receiversPerStep: 256)
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
         bench.create("work")
         for number in 0..<100 { bench.tellPresence([far("far\(number)", group: "g\(number)")]) }
         bench.settle()
@@ -46,5 +48,205 @@ extension GroupTests {
         #expect((1...1_100).contains(first))
         for _ in 0..<5 { bench.wait(.milliseconds(1)) }
         #expect(first + sent(bench).count == 2_000)
+    }
+
+    @Test("take turns to read unloaded messages again, and keep their order")
+    func reloadInTurns() {
+        var settings = ShardSettings()
+        settings.groups.memoryBytes = 0
+        let bench = crowd(settings: settings)
+        loseAll(bench)
+        #expect(bench.reads.count == settings.groups.concurrentReads && sent(bench).isEmpty)
+        for _ in 0..<100 where !bench.reads.isEmpty {
+            bench.answerRead()
+            #expect(bench.reads.count <= settings.groups.concurrentReads)
+        }
+        let groups = Dictionary(grouping: sent(bench), by: \.key)
+        #expect(groups.count == 100 && bench.reads.isEmpty)
+        let payloads = (1...20).map { Array("\($0)".utf8) }
+        for deliveries in groups.values {
+            #expect(deliveries.compactMap { $0.item.record.message?.payload } == payloads)
+            #expect(deliveries.allSatisfy { $0.attempt == 1 })
+        }
+    }
+
+    @Test("unload their messages when the last member leaves, and remember the attempts")
+    func unloadWithoutMembers() {
+        let bench = bench()
+        bench.create("work")
+        let first = join(bench, 0, acknowledges: true)
+        for number in 1...3 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        bench.send(.acknowledge(first.numbers[1]), from: first.client)
+        bench.close(first.client)
+        _ = bench.announced()
+        bench.wait(.seconds(2))
+        #expect(bench.reads.isEmpty)
+        bench.tellPresence([far("far", acknowledges: true)])
+        #expect(bench.reads.count == 1 && sent(bench).isEmpty)
+        bench.settle()
+        let deliveries = sent(bench)
+        #expect(deliveries.compactMap { $0.item.record.message?.offset } == [1, 3])
+        #expect(deliveries.map(\.attempt) == [2, 2])
+    }
+
+    @Test("retry an unloaded message, and write its dead letter with its content")
+    func unloadedDeadLetter() throws {
+        let bench = bench { $0.groups.memoryBytes = 0 }
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        bench.publish("work", "7")
+        bench.deliver()
+        for attempt in 1...5 {
+            bench.settle()
+            #expect(given(bench, member) == ["work work A:1 7 of g attempt \(attempt)"])
+            bench.wait(.seconds(31))
+            #expect(bench.reads.count == 1)
+        }
+        // The message is not settled while the group waits for its content. A second job makes the group save a record.
+        bench.publish("work", "8")
+        bench.deliver()
+        #expect(given(bench, member) == ["work work A:2 8 of g attempt 1"])
+        bench.send(.acknowledge(try #require(member.numbers.last)), from: member.client)
+        bench.wait(.seconds(2))
+        let saved = try JSONView(parsing: Array(records(bench).last!.utf8))
+        let done = try Cursor(compactText: saved["done"]?.string ?? "")
+        let settled = try OffsetRanges(compactText: saved["settled"]?.string ?? "")
+        let own = Partition(origin: bench.ledger.origin, generation: 1)
+        #expect(done[own] == 0 && !settled.contains(1, of: own) && settled.contains(2, of: own))
+        bench.settle()
+        let letters = bench.ledger.records.compactMap(\.record.message).filter { $0.topic == topic("$dead/work") }
+        try #require(letters.count == 1)
+        let letter = try JSONView(parsing: letters[0].payload)
+        #expect(letter["attempts"]?.unsigned == 5 && letter["data"]?.unsigned == 7)
+        #expect(given(bench, member).isEmpty)
+    }
+
+    @Test("repeat a failed read of an unloaded message, and skip the message if the log no longer has it")
+    func unloadedAndGone() throws {
+        let bench = bench { $0.groups.memoryBytes = 0 }
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        for number in 1...2 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        #expect(given(bench, member).count == 2)
+        bench.wait(.seconds(31))
+        try #require(bench.reads.count == 1)
+        bench.answer(bench.reads.removeFirst().id, .failure(.topicUnknown(topic("work"))))
+        bench.wait(.seconds(1))
+        try #require(bench.reads.count == 1)
+        let (id, read) = bench.reads.removeFirst()
+        var page = bench.ledger.read(read)
+        page.messages.removeAll { $0.record.message?.offset == 1 }
+        bench.answer(id, .success(page))
+        bench.settle()
+        #expect(given(bench, member) == ["work work A:2 2 of g attempt 2"])
+    }
+
+    @Test("keep unloaded messages that a full disk has not written yet", arguments: [0, 1])
+    func unloadedAndUnwritten(written: Int) throws {
+        let bench = bench { $0.groups.memoryBytes = 0 }
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        let lastWritten = bench.ledger.sequence + UInt64(written)
+        for number in 1...2 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        #expect(given(bench, member).count == 2)
+        bench.wait(.seconds(31))
+        // Each page ends at the last written record. The group pauses after a page without messages.
+        for _ in 0...written {
+            try #require(bench.reads.count == 1)
+            let (id, read) = bench.reads.removeFirst()
+            guard case .following(let cursor, let after, _) = read.mode else { break }
+            bench.ledger.appended = lastWritten
+            let page = bench.ledger.read(read.with(.following(cursor: cursor, after: after, through: lastWritten)))
+            bench.answer(id, .success(page))
+        }
+        #expect(bench.reads.isEmpty)
+        bench.wait(.seconds(1))
+        bench.settle()
+        #expect(given(bench, member) == (1...2).map { "work work A:\($0) \($0) of g attempt 2" })
+    }
+
+    @Test("do not wait long for the slow reads of other groups")
+    func slowReads() {
+        var settings = ShardSettings()
+        settings.groups.memoryBytes = 0
+        let bench = crowd(settings: settings)
+        loseAll(bench)
+        for round in 1...3 {
+            #expect(bench.reads.count == round * settings.groups.concurrentReads)
+            bench.wait(.seconds(1))
+        }
+        bench.settle()
+        #expect(sent(bench).count == 2_000)
+    }
+
+    @Test("reload no more than they need and can keep")
+    func sizeOfReload() throws {
+        let bench = bench { $0.groups.memoryBytes = 20_000 }
+        bench.create("work")
+        let first = join(bench, 0, acknowledges: true)
+        for number in 1...5 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        for index in [0, 2, 4] { bench.send(.acknowledge(first.numbers[index]), from: first.client) }
+        bench.close(first.client)
+        _ = bench.announced()
+        bench.wait(.seconds(2))
+        bench.tellPresence([far("far", acknowledges: true)])
+        try #require(bench.reads.count == 1)
+        let (_, read) = bench.reads[0]
+        #expect(read.messageLimit == 3 && read.byteLimit == 20_000)
+        bench.settle()
+        #expect(sent(bench).compactMap { $0.item.record.message?.offset } == [2, 4])
+    }
+
+    @Test("keep a small group loaded while a large one exceeds the memory limit")
+    func largestUnloads() {
+        let bench = bench { $0.groups.memoryBytes = 4_000 }
+        for name in ["work", "flood"] { bench.create(name) }
+        let member = join(bench, 0, acknowledges: true)
+        bench.publish("work", "1")
+        bench.deliver()
+        #expect(given(bench, member).count == 1)
+        bench.tellPresence([far("far", of: "flood")])
+        for number in 1...40 { bench.publish("flood", "\(number)") }
+        bench.deliver()
+        #expect(sent(bench).count == 40)
+        bench.wait(.seconds(31))
+        #expect(bench.reads.isEmpty && given(bench, member) == ["work work A:1 1 of g attempt 2"])
+    }
+
+    @Test(
+        "write no dead letter for an unloaded message that another node has settled or taken over",
+        arguments: [false, true])
+    func exhaustedAndSettled(isHandedOver: Bool) {
+        let bench = bench { $0.groups.memoryBytes = 0 }
+        let peer = TestLedger.origin(2)
+        bench.create("work")
+        bench.peersAre([peer])
+        bench.wait(.seconds(10))
+        let member = join(bench, 0, acknowledges: true)
+        bench.publishRemotely("work", "1")
+        bench.peersAre([])
+        bench.wait(.seconds(2))
+        for _ in 1...5 {
+            bench.settle()
+            #expect(given(bench, member).count == 1)
+            bench.wait(.seconds(31))
+        }
+        #expect(bench.reads.count == 1)
+        if isHandedOver {
+            // One of these nodes gets the partition.
+            bench.peersAre((3...40).map { TestLedger.origin($0) })
+        } else {
+            let done = Cursor([Partition(origin: peer, generation: 1): 1])
+            bench.publishRemotely("$groups", record(done: done, settled: nil))
+        }
+        for _ in 0..<2 {
+            bench.wait(.seconds(2))
+            bench.settle()
+        }
+        #expect(!bench.ledger.records.contains { $0.record.message?.topic == topic("$dead/work") })
     }
 }

@@ -79,7 +79,7 @@ extension GroupTests {
     }
 
     /// A record of the group, as another node writes it.
-    private func record(start: Cursor = Cursor(), done: Cursor = Cursor(), settled: String?) -> String {
+    func record(start: Cursor = Cursor(), done: Cursor = Cursor(), settled: String?) -> String {
         #"{"topic":"work","group":"g","generation":1,"start":"\#(start.compactText)","done":"\#(done.compactText)""#
             + (settled.map { #","settled":"\#($0)""# } ?? "") + "}"
     }

@@ -10,6 +10,14 @@ struct GroupScenarios {
         topic = try TopicName("jobs")
     }
 
+    /// Runs a scenario with every seed. With every third seed, the groups have almost no memory.
+    private func runSeeds(_ scenario: (World) -> [String]) {
+        SimulationSeeds.run { world in
+            world.hasTinyGroupBudget = world.seed % 3 == 0
+            return scenario(world)
+        }
+    }
+
     private func group(in world: World) -> GroupClients {
         var settings = VirtualNode.Settings()
         settings.loops = world.random.chance(0.5) ? 2 : 1
@@ -24,7 +32,7 @@ struct GroupScenarios {
 
     @Test("deliver each message exactly once if nothing fails")
     func once() {
-        SimulationSeeds.run { world in
+        runSeeds { world in
             let group = group(in: world)
             for node in 0..<3 { group.publish(60, on: node) }
             world.run(for: .seconds(10))
@@ -39,7 +47,7 @@ struct GroupScenarios {
 
     @Test("deliver every replicated message although a node stops and members forget to acknowledge")
     func death() {
-        SimulationSeeds.run { world in
+        runSeeds { world in
             let group = group(in: world)
             group.forgetfulness = 0.1
             for node in 0..<3 { group.publish(100, on: node) }
@@ -62,7 +70,7 @@ struct GroupScenarios {
 
     @Test("deliver a message that was published again on another node, although the first node stops")
     func publishedTwice() {
-        SimulationSeeds.run { world in
+        runSeeds { world in
             world.startCluster(of: 3)
             world.create(topic, on: 0)
             world.run(for: .seconds(1))
@@ -91,7 +99,7 @@ struct GroupScenarios {
 
     @Test("do not redeliver acknowledged messages that follow an unacknowledged one, even if nodes restart")
     func longJobs() {
-        SimulationSeeds.run { world in
+        runSeeds { world in
             var settings = VirtualNode.Settings()
             settings.loops = world.random.chance(0.5) ? 2 : 1
             world.startCluster(of: 3, settings)
@@ -123,7 +131,7 @@ struct GroupScenarios {
 
     @Test("create no dead letters while two nodes cannot reach each other but a third reaches both")
     func partialCut() {
-        SimulationSeeds.run { world in
+        runSeeds { world in
             var settings = VirtualNode.Settings()
             settings.loops = world.random.chance(0.5) ? 2 : 1
             world.startCluster(of: 3, settings)
@@ -153,7 +161,7 @@ struct GroupScenarios {
 
     @Test("deliver everything and create no dead letters, whatever fails for a while")
     func mixed() {
-        SimulationSeeds.run { world in
+        runSeeds { world in
             let group = group(in: world)
             for _ in 0..<Int.random(in: 1...4, using: &world.random) {
                 let start = Duration.milliseconds(Int.random(in: 0...10_000, using: &world.random))

@@ -39,6 +39,8 @@ struct Mixture {
     ///
     /// - Parameter flaw: the planted bug of every node; nil for none.
     func run(flaw: VirtualNode.Flaw? = nil) -> [String] {
+        // This applies to half of the seeds that have jobs. It is not needed to find a planted bug.
+        world.hasTinyGroupBudget = flaw == nil && world.seed % 20 == 5
         start(flaw)
         if flaw == nil { tableClients.start(2) }
         workClients?.start()

@@ -19,6 +19,9 @@ package final class World {
     package var checksReplicas = false
     /// Whether nodes may send a record before its predecessors. Only a node with a deliberate bug does that.
     package var allowsEarlyRecords = false
+    /// Whether the queue groups of a loop can keep only about two messages in memory, and run only one read at once.
+    /// They must then read most waiting messages from the log again. Set it before the nodes start.
+    package var hasTinyGroupBudget = false
     /// Descriptions of the limits that were exceeded.
     package var exceeded: [String] = []
     private var queue = EventQueue()

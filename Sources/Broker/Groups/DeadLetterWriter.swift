@@ -24,7 +24,7 @@ final class DeadLetterWriter {
         // dead letter; the message stays in the original topic. This node checks the length when a client joins a group
         // with acknowledgements, but older versions of Roost do not.
         guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
-        guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.item.record.message else {
+        guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.message else {
             return .failed
         }
         // The topic may have been deleted and created again. Readers of the new topic must not see this message.

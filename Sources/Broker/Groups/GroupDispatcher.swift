@@ -7,9 +7,14 @@ import Model
 /// A message is *settled* once it is acknowledged or abandoned. The dispatcher tracks only unsettled messages: those
 /// that are queued or in flight. ``QueueGroups`` keeps those that are about to become dead letters. In the partitions
 /// that this node dispatches, every other message up to ``readThrough`` is settled.
+///
+/// To save memory, the dispatcher can *unload* its messages. An unloaded message keeps its place in the queue and its
+/// count of attempts, but not its content. The content is *reloaded* from the log when it is needed.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
+    /// Whether the messages can be reloaded. That is so for a disk topic.
+    let canReload: Bool
     /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
     /// skipped because another node dispatches it.
     var readThrough: Cursor
@@ -18,6 +23,11 @@ struct GroupDispatcher {
     /// Whether the group takes new messages as they arrive. If false, it is catching up from the log.
     var isCaughtUp = false
     var read: ReadID?
+    var reload: Reload?
+    /// Unloaded messages that have used up their attempts. They become dead letters once they are reloaded.
+    private(set) var exhausted: [Work] = []
+    /// The memory that the loaded messages use, whether they wait or are in flight.
+    private(set) var loadedBytes = 0
     /// Messages to redeliver. They are dispatched before new messages.
     private var again = Deque<Work>()
     private var fresh = Deque<Work>()
@@ -37,11 +47,32 @@ struct GroupDispatcher {
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
 
+    /// A running read that reloads messages.
+    struct Reload {
+        let id: ReadID
+        let partition: Partition
+        /// The offset of the first message that the read asks for.
+        let first: UInt64
+        /// A local sequence number. The log must be written this far before it can tell that a message is gone.
+        let through: UInt64
+
+        /// Returns the last offset that `page` covers. If a message from `first` to that offset is not in the page, the
+        /// log no longer has it. Returns nil if the page covers nothing, so the read must be repeated.
+        func lastOffset(in page: TopicPage) -> UInt64? {
+            if page.cursor[partition] >= first { return page.cursor[partition] }
+            // While the disk rejects writes, a read ends at the last written record. The message may come after it.
+            return !page.more && page.reached >= through ? first : nil
+        }
+    }
+
     /// A message to dispatch.
     struct Work {
-        let item: Sequenced
+        /// The message's record; nil while the message is unloaded.
+        fileprivate(set) var item: Sequenced?
         let partition: Partition
         let offset: UInt64
+        /// The size of the message, including its headers.
+        let bytes: Int
         /// How many times the message was dispatched.
         var attempts = 0
         /// Why the last attempt failed; empty if no attempt has failed.
@@ -50,7 +81,19 @@ struct GroupDispatcher {
         /// retry.
         var isHandedOver = false
 
-        var bytes: Int { item.record.payloadCount }
+        /// An estimate of the memory that a record uses in addition to ``bytes``.
+        static let overhead = 256
+
+        init(item: Sequenced, partition: Partition, offset: UInt64) {
+            self.item = item
+            self.partition = partition
+            self.offset = offset
+            bytes = item.record.payloadCount
+        }
+
+        var message: Message? { item?.record.message }
+
+        fileprivate var loadedBytes: Int { item == nil ? 0 : Self.overhead + bytes }
     }
 
     /// A message that a member has received and not yet acknowledged.
@@ -60,9 +103,10 @@ struct GroupDispatcher {
         let deadline: MonotonicTime
     }
 
-    init(key: GroupKey, generation: UInt32, readThrough: Cursor, members: LoadBalancer<GroupMember>) {
+    init(key: GroupKey, generation: UInt32, canReload: Bool, readThrough: Cursor, members: LoadBalancer<GroupMember>) {
         self.key = key
         self.generation = generation
+        self.canReload = canReload
         self.readThrough = readThrough
         self.members = members
     }
@@ -89,6 +133,7 @@ struct GroupDispatcher {
     private mutating func count(_ work: Work, _ change: Int) {
         waitingCount += change
         waitingBytes += change * work.bytes
+        loadedBytes += change * work.loadedBytes
     }
 
     /// Whether the queue has reached its message limit or its byte limit. Both limits are divided by `share`: pass 2 to
@@ -148,6 +193,7 @@ struct GroupDispatcher {
             $0.inFlight.insert(number)
             $0.bytes += work.bytes
         }
+        loadedBytes += work.loadedBytes
         inFlight[number] = InFlightMessage(work: work, address: address, deadline: deadline)
     }
 
@@ -156,6 +202,7 @@ struct GroupDispatcher {
     mutating func revoke(_ number: UInt64, from session: String) -> InFlightMessage? {
         guard let flight = inFlight[number], flight.address.session == session else { return nil }
         inFlight[number] = nil
+        loadedBytes -= flight.work.loadedBytes
         members.edit(session) {
             $0.inFlight.remove(number)
             $0.bytes -= flight.work.bytes
@@ -170,12 +217,64 @@ struct GroupDispatcher {
         resting.append((session, time))
     }
 
-    /// Removes the waiting messages for which `isGone` returns true.
+    /// Removes the messages for which `isGone` returns true, whether they wait for a member or are ``exhausted``.
     mutating func dropWaiting(where isGone: (Work) -> Bool) {
-        again.removeAll(where: isGone)
-        fresh.removeAll(where: isGone)
-        waitingCount = again.count + fresh.count
-        waitingBytes = [again, fresh].joined().reduce(0) { $0 + $1.bytes }
+        updateWaiting { isGone($0) ? nil : $0 }
+        exhausted.removeAll(where: isGone)
+    }
+
+    /// Replaces each waiting message with the result of `update`, or removes it if the result is nil.
+    private mutating func updateWaiting(_ update: (Work) -> Work?) {
+        for work in [again, fresh].joined() { count(work, -1) }
+        again = Deque(again.compactMap(update))
+        fresh = Deque(fresh.compactMap(update))
+        for work in [again, fresh].joined() { count(work, 1) }
+    }
+
+    /// Frees the content of all messages, whether they wait or are in flight.
+    mutating func unload() {
+        guard loadedBytes > 0 else { return }
+        for index in again.indices { again[index].item = nil }
+        for index in fresh.indices { fresh[index].item = nil }
+        for number in Array(inFlight.keys) { inFlight[number]?.work.item = nil }
+        loadedBytes = 0
+    }
+
+    /// Keeps an unloaded message that has used up its attempts, until it is reloaded.
+    mutating func appendExhausted(_ work: Work) { exhausted.append(work) }
+
+    /// Returns the highest offset among the unloaded messages of a partition, apart from those in flight.
+    func lastUnloadedOffset(of partition: Partition) -> UInt64? {
+        var last: UInt64?
+        func visit(_ work: Work) {
+            if work.item == nil, work.partition == partition { last = max(last ?? 0, work.offset) }
+        }
+        exhausted.forEach(visit)
+        again.forEach(visit)
+        fresh.forEach(visit)
+        return last
+    }
+
+    /// Reloads messages from a page that covers the given offsets of `partition`. Removes the unloaded messages that
+    /// the log no longer has, for example because they have expired.
+    ///
+    /// - Returns: the reloaded messages that have used up their attempts. The caller must write their dead letters.
+    mutating func reload(from page: TopicPage, of partition: Partition, covering offsets: ClosedRange<UInt64>) -> [Work]
+    {
+        var items: [UInt64: Sequenced] = [:]
+        for item in page.messages where !item.isLost {
+            if let message = item.record.message { items[message.offset] = item }
+        }
+        func reloaded(_ work: Work) -> Work? {
+            guard work.item == nil, work.partition == partition, offsets.contains(work.offset) else { return work }
+            var work = work
+            work.item = items[work.offset]
+            return work.item == nil ? nil : work
+        }
+        updateWaiting(reloaded)
+        let remaining = exhausted.compactMap(reloaded)
+        exhausted = remaining.filter { $0.item == nil }
+        return remaining.filter { $0.item != nil }
     }
 
     /// Hands partitions over to another node. Members can still acknowledge the messages that are in flight.
@@ -199,6 +298,7 @@ struct GroupDispatcher {
         var outstanding: [Partition: [UInt64]] = [:]
         func hold(_ work: Work) { outstanding[work.partition, default: []].append(work.offset) }
         letters.forEach(hold)
+        exhausted.forEach(hold)
         again.forEach(hold)
         fresh.forEach(hold)
         for flight in inFlight.values { hold(flight.work) }

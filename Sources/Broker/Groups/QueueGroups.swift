@@ -19,6 +19,7 @@ package struct QueueGroups {
     private var records: GroupRecords
     private var reader: GroupRecordReader
     private var shares: GroupShares
+    private var budget: GroupBudget
     /// The nodes that are alive, but that this node cannot reach. Group members on those nodes get no messages.
     private var unreachable: Set<NodeID> = []
     /// The group of each in-flight message, keyed by delivery number.
@@ -48,6 +49,7 @@ package struct QueueGroups {
         shares = GroupShares(own: location.origin, settings: settings)
         records = GroupRecords(settings: settings, origin: location.origin)
         reader = GroupRecordReader(settings: settings)
+        budget = GroupBudget(settings: settings.groups)
     }
 
     /// Whether this loop dispatches messages for no group. If so, the caller needs to pass on only the messages of
@@ -56,6 +58,9 @@ package struct QueueGroups {
 
     /// How many groups have a record in `$groups`. Only groups that use acknowledgements have one.
     package var knownCount: Int { records.count }
+
+    /// The total size of the messages of disk topics that the groups keep in memory.
+    package var loadedBytes: Int { budget.loadedBytes }
 
     /// Describes at most `limit` of this loop's groups. If `topic` is set, describes only the groups of that topic.
     func summaries(of topic: TopicName?, limit: Int, _ topics: Topics, at time: WallTime) -> [GroupSummary] {
@@ -128,8 +133,8 @@ package struct QueueGroups {
     private mutating func startWithoutRecord(_ key: GroupKey, _ topics: Topics) {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: state.definition.generation, readThrough: state.heads,
-            members: members[key] ?? LoadBalancer(home: location.origin.node))
+            key: key, generation: state.definition.generation, canReload: state.definition.durability == .disk,
+            readThrough: state.heads, members: members[key] ?? LoadBalancer(home: location.origin.node))
         dispatchers[existing: key].isCaughtUp = true
         keysOfTopics[key.topic].append(key)
     }
@@ -153,6 +158,7 @@ package struct QueueGroups {
         for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
         groupsWithWork.remove(key)
         dueGroups.remove(key)
+        budget.remove(key)
         changed.remove(key)
         if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
         keysOfTopics[key.topic].remove(key)
@@ -216,7 +222,7 @@ package struct QueueGroups {
         let state = topics[topic]
         if dispatcher.after < state.lastSequence, !state.isCovered(by: dispatcher.readThrough) {
             guard let recent = state.recent.after(dispatcher.after) else {
-                let id = turn.newRead(for: .group(key))
+                guard let id = beginRead(for: key, &turn) else { return }
                 dispatchers[existing: key].read = id
                 let mode = TopicRead.Mode.following(
                     cursor: dispatcher.readThrough, after: dispatcher.after, through: topics.deliveredThrough)
@@ -241,13 +247,26 @@ package struct QueueGroups {
     package mutating func page(
         _ id: ReadID, _ key: GroupKey, _ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn
     ) {
+        // End the read last. If other groups wait for a read, this group's next read then queues behind them.
+        defer {
+            budget.endRead(id)
+            resumeReaders(&topics, &turn)
+        }
+        if let reload = dispatchers[key]?.reload, reload.id == id {
+            dispatchers[existing: key].reload = nil
+            guard case .success(let page) = result, let last = reload.lastOffset(in: page) else {
+                return retryRead(of: key, &turn)
+            }
+            let offsets = reload.first...last
+            for work in dispatchers[existing: key].reload(from: page, of: reload.partition, covering: offsets) {
+                queueDeadLetter(work, of: key, &turn)
+            }
+            noteProgress(of: key, &turn)
+            return dispatch(key, &topics, &turn)
+        }
         guard dispatchers[key]?.read == id else { return }
         dispatchers[existing: key].read = nil
-        guard case .success(let page) = result else {
-            // Retry the read in the next round of scheduled work, which runs after `retryDelay` at the latest.
-            groupsWithWork.insert(key)
-            return wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
-        }
+        guard case .success(let page) = result else { return retryRead(of: key, &turn) }
         for item in page.messages {
             if let message = item.record.message { enqueue(item, message, of: key, &turn) }
         }
@@ -259,19 +278,80 @@ package struct QueueGroups {
         dispatch(key, &topics, &turn)
     }
 
+    /// Retries a failed read in the next round of scheduled work, which runs after `retryDelay` at the latest.
+    private mutating func retryRead(of key: GroupKey, _ turn: inout Turn) {
+        groupsWithWork.insert(key)
+        wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
+    }
+
+    // MARK: Limiting memory
+
+    /// Counts a group's loaded messages. Then unloads groups until the loop is within its limit. A group without
+    /// members always unloads.
+    private mutating func limitMemory(after key: GroupKey) {
+        guard dispatchers[key]?.canReload == true else { return }
+        if dispatchers[existing: key].members.isEmpty { dispatchers[existing: key].unload() }
+        budget.setLoadedBytes(dispatchers[existing: key].loadedBytes, of: key)
+        while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
+    }
+
+    /// Reads an unloaded message, and those after it, from the log. Does nothing if the group is already reloading.
+    private mutating func reload(_ work: GroupDispatcher.Work, of key: GroupKey, _ topics: Topics, _ turn: inout Turn) {
+        guard dispatchers[existing: key].reload == nil, let id = beginRead(for: key, &turn) else { return }
+        dispatchers[existing: key].reload = GroupDispatcher.Reload(
+            id: id, partition: work.partition, first: work.offset, through: topics.deliveredThrough)
+        // Read only what the group needs, and no more than it can expect to keep in memory.
+        let last = max(work.offset, dispatchers[existing: key].lastUnloadedOffset(of: work.partition) ?? 0)
+        let bytes = min(settings.reads.pageBytes, budget.fairShare)
+        let count = min(
+            Int(clamping: last - work.offset + 1), settings.groups.waiting, bytes / GroupDispatcher.Work.overhead)
+        let cursor = Cursor([work.partition: work.offset - 1])
+        let read = TopicRead(
+            topic: key.topic, generation: dispatchers[existing: key].generation,
+            mode: .following(cursor: cursor, after: 0, through: topics.deliveredThrough),
+            messageLimit: count, byteLimit: bytes, isForGroup: true, partition: work.partition)
+        turn.emit(.read(id, read))
+    }
+
+    /// Registers a read for a group. If too many reads are running, returns nil and continues the group later.
+    private mutating func beginRead(for key: GroupKey, _ turn: inout Turn) -> ReadID? {
+        let id = budget.beginRead(for: key, &turn)
+        if id == nil { scheduleReaders(&turn) }
+        return id
+    }
+
+    /// Schedules a round for the groups that wait for a read, in case no running read ends before then.
+    private mutating func scheduleReaders(_ turn: inout Turn) {
+        guard let time = budget.nextReaderTime(at: turn.now.monotonic) else { return }
+        wake(at: max(time, turn.now.monotonic + .milliseconds(1)), &turn)
+    }
+
+    /// Continues the groups that wait for a read, up to the work limit of one turn.
+    private mutating func resumeReaders(_ topics: inout Topics, _ turn: inout Turn) {
+        budget.releaseSlowReads(at: turn.now.monotonic)
+        let workLimit = turn.servedReceivers + Self.workPerTurn
+        while turn.servedReceivers < workLimit, let key = budget.nextReader() { dispatch(key, &topics, &turn) }
+        scheduleReaders(&turn)
+    }
+
     // MARK: Dispatching messages
 
     /// Sends waiting messages to members until no member has room.
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         turn.countUpdates(1)
+        // Unload last. A group then always sends what it has just read, however little memory is left.
+        defer { limitMemory(after: key) }
+        if deadLetters.count < settings.groups.waiting, let work = dispatchers[existing: key].exhausted.first {
+            reload(work, of: key, topics, &turn)
+        }
         // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
         guard deadLetters.count < settings.groups.waiting, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
             return
         }
         while let work = dispatchers[existing: key].next() {
-            if let expiry = work.item.record.message?.expiry, expiry <= turn.now.wall {
+            if let expiry = work.message?.expiry, expiry <= turn.now.wall {
                 noteProgress(of: key, &turn)
                 continue
             }
@@ -287,15 +367,21 @@ package struct QueueGroups {
                 }
                 break
             }
-            sendToMember(work, of: key, to: address, &turn)
+            guard let item = work.item else {
+                dispatchers[existing: key].requeue(work)
+                reload(work, of: key, topics, &turn)
+                break
+            }
+            sendToMember(work, item, of: key, to: address, &turn)
         }
         continueReading(key, &topics, &turn)
     }
 
     private mutating func sendToMember(
-        _ work: GroupDispatcher.Work, of key: GroupKey, to address: ConnectionAddress, _ turn: inout Turn
+        _ work: GroupDispatcher.Work, _ item: Sequenced, of key: GroupKey, to address: ConnectionAddress,
+        _ turn: inout Turn
     ) {
-        if let message = work.item.record.message { turn.countReceivers(1, of: message) }
+        if let message = item.record.message { turn.countReceivers(1, of: message) }
         let number = turn.nextNumber()
         var given = work
         given.attempts += 1
@@ -306,7 +392,7 @@ package struct QueueGroups {
         let peerMessage = GroupDelivery(
             id: DeliveryID(origin: location.origin, loop: location.loop, number: number),
             connection: address.connection,
-            session: address.session, key: key, attempt: given.attempts, item: work.item)
+            session: address.session, key: key, attempt: given.attempts, item: item)
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
@@ -381,12 +467,17 @@ package struct QueueGroups {
         work.trouble = trouble
         if work.attempts < settings.groups.attempts {
             dispatchers[existing: key].putBack(work)
+        } else if work.item == nil {
+            dispatchers[existing: key].appendExhausted(work)
         } else {
-            // Queue the message for the dead-letter topic. The group counts the message as done only once it is written
-            // there.
-            deadLetters.append((key, work))
-            wake(at: turn.now.monotonic, &turn)
+            queueDeadLetter(work, of: key, &turn)
         }
+    }
+
+    /// Queues a message for the dead-letter topic. The group counts the message as done only once it is written there.
+    private mutating func queueDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) {
+        deadLetters.append((key, work))
+        wake(at: turn.now.monotonic, &turn)
     }
 
     /// Schedules an acknowledgement to be sent again, because it did not reach the dispatching node. Does nothing if
@@ -434,6 +525,7 @@ package struct QueueGroups {
 
     /// Dispatches waiting messages, up to the work limit of one turn, and schedules the next round.
     package mutating func endRound(_ topics: inout Topics, _ turn: inout Turn) {
+        resumeReaders(&topics, &turn)
         for key in groupsWithWork.sorted() { dueGroups.append(key) }
         groupsWithWork = []
         let workLimit = turn.servedReceivers + Self.workPerTurn
@@ -649,8 +741,8 @@ package struct QueueGroups {
         var readThrough = record.start
         for (partition, offset) in record.done.offsets { readThrough.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: record.generation, readThrough: readThrough,
-            members: members[key] ?? LoadBalancer(home: location.origin.node))
+            key: key, generation: record.generation, canReload: topics[key.topic]?.definition.durability == .disk,
+            readThrough: readThrough, members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
         dispatchers[existing: key].isCaughtUp = true

@@ -211,6 +211,13 @@ package struct ShardSettings: Sendable {
         package var waiting = 256
         /// The maximum total size of the messages that a queue group keeps in memory, in bytes; default 1 MiB.
         package var waitingBytes = 1 << 20
+        /// The maximum total size of the messages that all queue groups of one event loop keep in memory, in bytes;
+        /// default 32 MiB. Above it, groups unload messages, and later read them from the log again. Applies only to
+        /// disk topics.
+        package var memoryBytes = 32 << 20
+        /// The maximum number of log reads that the queue groups of one event loop run at once; default 16. A read
+        /// stops counting after a second.
+        package var concurrentReads = 16
         /// The maximum number of unacknowledged messages per member of a queue group; default 64.
         package var window = 64
         /// The maximum total size of the unacknowledged messages per member of a queue group, in bytes; default 1 MiB.

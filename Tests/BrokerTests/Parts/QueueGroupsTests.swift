@@ -59,6 +59,42 @@ struct QueueGroupsTests {
         #expect(turn.words == ["work 1 for x to node 2", "work 2 for y to node 2"])
     }
 
+    @Test("keep their messages within the memory limit, and still fill a member's window")
+    func memory() {
+        let start = start()
+        let ledger = start.0
+        var topics = start.1
+        var settings = ShardSettings()
+        settings.groups.memoryBytes = 2_000
+        var groups = QueueGroups(settings: settings, location: location)
+        var turn = Turn()
+        groups.memberChanged(member("x"), &topics, &turn)
+        var most = 0
+        for _ in 0..<100 {
+            publish(ledger, to: &groups, &topics, &turn)
+            most = max(most, groups.loadedBytes)
+        }
+        #expect((1_000...2_000).contains(most) && work(in: turn).count == settings.groups.window)
+        groups.memberChanged(member("x", .left), &topics, &turn)
+        #expect(groups.loadedBytes == 0)
+    }
+
+    @Test("count the headers of a message once")
+    func memoryOfHeaders() {
+        let start = start()
+        var topics = start.1
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
+        var turn = Turn()
+        groups.memberChanged(member("x"), &topics, &turn)
+        let header = MessageHeader(name: "h", value: [UInt8](repeating: 48, count: 2_000))
+        let draft = Draft(
+            topic: key.topic, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: Array("1".utf8), metadata: MessageMetadata(contentType: .json, headers: [header]))
+        _ = start.0.publish([draft])
+        for item in start.0.drainMailbox() { groups.offer(item, item.record.message!, &topics, &turn) }
+        #expect((2_000..<3_000).contains(groups.loadedBytes))
+    }
+
     @Test("give no table row to a member")
     func rows() {
         let start = start()

@@ -40,6 +40,7 @@ final class VirtualLoop {
         settings.reads.pageMessages = 8
         // A very low limit, so that a wildcard subscription for two topics needs several iterations of the event loop.
         settings.topics.perTurn = 1
+        if world.hasTinyGroupBudget { (settings.groups.memoryBytes, settings.groups.concurrentReads) = (600, 1) }
         // Most loops deliver in tiny steps, so that all other inputs also arrive in the middle of a backlog.
         let receiversPerStep = world.randomChance(0.2) ? Int.max : world.randomChance(0.5) ? 1 : 4
         // On these loops, even a short burst switches subscribers to the log.

@@ -1,0 +1,91 @@
+import Model
+
+/// Limits the memory that the queue groups of one event loop use together: their loaded messages, and the pages that
+/// they are reading from the log.
+///
+/// The largest groups unload first, and groups read in turn. So many groups can slow another one down, but not stop it.
+struct GroupBudget {
+    /// How long a read counts toward the limit. A read can wait much longer, for a repair or for space on the disk.
+    private static let slowRead: Duration = .seconds(1)
+    /// The lower limit of ``fairShare``. A smaller read would be hardly any cheaper.
+    private static let smallestShare = 8 << 10
+
+    private let byteLimit: Int
+    private let readLimit: Int
+    /// The total size of the loaded messages. A message counts once for each group that holds it.
+    private(set) var loadedBytes = 0
+    /// The size of each group's loaded messages. A group without loaded messages has no entry.
+    private var bytesOfGroups: [GroupKey: Int] = [:]
+    /// The groups in `bytesOfGroups`, by size class. Each class holds groups twice as large as the class before it.
+    private var holders = [ArrivalList<GroupKey>](repeating: ArrivalList(), count: Int.bitWidth + 1)
+    /// The running reads, each with the time at which it stops counting toward the limit.
+    private var reads: [ReadID: MonotonicTime] = [:]
+    private var waitingReaders = ArrivalList<GroupKey>()
+
+    init(settings: ShardSettings.GroupSettings) {
+        byteLimit = settings.memoryBytes
+        readLimit = settings.concurrentReads
+    }
+
+    private static func sizeClass(of bytes: Int) -> Int { Int.bitWidth - bytes.leadingZeroBitCount }
+
+    /// Records the size of a group's loaded messages.
+    mutating func setLoadedBytes(_ bytes: Int, of key: GroupKey) {
+        let before =
+            (bytes > 0 ? bytesOfGroups.updateValue(bytes, forKey: key) : bytesOfGroups.removeValue(forKey: key)) ?? 0
+        loadedBytes += bytes - before
+        let (old, new) = (Self.sizeClass(of: before), Self.sizeClass(of: bytes))
+        guard old != new else { return }
+        if before > 0 { holders[old].remove(key) }
+        if bytes > 0 { holders[new].append(key) }
+    }
+
+    /// Returns a group that must unload its messages, and stops counting them. The group is from the largest size
+    /// class. Returns nil if the loop is within its limit.
+    mutating func nextToUnload() -> GroupKey? {
+        guard loadedBytes > byteLimit, let key = holders.last(where: { !$0.isEmpty })?.first else { return nil }
+        setLoadedBytes(0, of: key)
+        return key
+    }
+
+    /// How many bytes one more group could keep if all groups shared the memory equally.
+    var fairShare: Int { max(Self.smallestShare, byteLimit / (bytesOfGroups.count + 1)) }
+
+    /// Forgets a group that has ended. Its running reads still count.
+    mutating func remove(_ key: GroupKey) {
+        setLoadedBytes(0, of: key)
+        waitingReaders.remove(key)
+    }
+
+    /// Registers a new read for a group. If too many reads are running, returns nil and queues the group for
+    /// ``nextReader()``.
+    mutating func beginRead(for key: GroupKey, _ turn: inout Turn) -> ReadID? {
+        guard reads.count < readLimit else {
+            waitingReaders.append(key)
+            return nil
+        }
+        let id = turn.newRead(for: .group(key))
+        reads[id] = turn.now.monotonic + Self.slowRead
+        return id
+    }
+
+    mutating func endRead(_ id: ReadID) { reads[id] = nil }
+
+    /// Stops counting the reads that are slow, so that they do not hold up other groups.
+    mutating func releaseSlowReads(at now: MonotonicTime) {
+        for (id, time) in reads where time <= now { reads[id] = nil }
+    }
+
+    /// When a waiting group can start its read at the latest; nil if no group waits.
+    func nextReaderTime(at now: MonotonicTime) -> MonotonicTime? {
+        guard !waitingReaders.isEmpty else { return nil }
+        return reads.count < readLimit ? now : reads.values.min()
+    }
+
+    /// Removes and returns the group that has waited longest for a read; nil if no group can start one now.
+    mutating func nextReader() -> GroupKey? {
+        guard reads.count < readLimit, let key = waitingReaders.first else { return nil }
+        waitingReaders.remove(key)
+        return key
+    }
+}
