@@ -23,13 +23,23 @@ extension RowDraft.Readers {
                 "\"readers\" names \(users.count + groups.count) users and groups; the limit is \(RowReaders.limit)"
             )
         }
+        // Normalizing the names is slow, so check their size first. It can also make them longer, so check again.
+        try Self.check(byteCount: Self.distinctByteCount(of: users) + Self.distinctByteCount(of: groups))
         let readers = RowReaders(users: users, groups: groups)
-        guard readers.byteCount <= RowReaders.byteLimit else {
-            throw .invalidMessage(
-                "the names in \"readers\" total \(readers.byteCount) bytes; the limit is \(RowReaders.byteLimit)"
-            )
-        }
+        try Self.check(byteCount: readers.byteCount)
         self = .changed(readers)
+    }
+
+    /// The total length of the names in bytes. A repeated name counts once.
+    private static func distinctByteCount(of names: [String]) -> Int {
+        Set(names.map { Array($0.utf8) }).reduce(0) { $0 + $1.count }
+    }
+
+    private static func check(byteCount: Int) throws(Refusal) {
+        guard byteCount <= RowReaders.byteLimit else {
+            throw .invalidMessage(
+                "the names in \"readers\" total \(byteCount) bytes; the limit is \(RowReaders.byteLimit)")
+        }
     }
 
     private static func names(_ view: JSONView?) throws(Refusal) -> [String] {

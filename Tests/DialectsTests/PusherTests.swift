@@ -13,6 +13,16 @@ private let app: PusherApp = {
     return PusherApp(settings)
 }()
 
+@Suite("A Pusher user")
+struct PusherUserTests {
+    @Test("may read a row that names the user in any Unicode spelling", arguments: ["ren\u{E9}", "rene\u{301}"])
+    func spellings(id: String) {
+        let readers = RowReaders(users: ["$pusher/3/\(id)"], groups: [])
+        #expect(readers.include(app.principal(of: id)))
+        #expect(!readers.include(app.principal(of: "rene")))
+    }
+}
+
 @Suite("A Pusher conversation")
 struct PusherConversationTests {
     @Test("accepts the documented signature, and then ten client events per second")

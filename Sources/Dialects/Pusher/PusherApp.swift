@@ -118,9 +118,10 @@ package final class PusherApp: Sendable {
     }
 
     /// Returns the principal of a user who has signed in. The principal's name is `$pusher/APP/USER`, so it cannot be
-    /// confused with a Roost user or with a user of another app.
+    /// confused with a Roost user or with a user of another app. The name is in Unicode Normalization Form C, because
+    /// access checks compare its bytes.
     package func principal(of user: String) -> Principal {
-        Principal(user: "\(Self.owner)/\(settings.id)/\(user)", groups: anonymous.groups, roles: [])
+        Principal(user: "\(Self.owner)/\(settings.id)/\(user.composed)", groups: anonymous.groups, roles: [])
     }
 
     /// Returns the principal for a signed HTTP request. The principal may read, write and create the topics of

@@ -26,10 +26,7 @@ package struct MessageHeader: Equatable, Sendable {
 
     /// Whether the header has this name. Names are compared as bytes: comparing them as Unicode text is slow if they
     /// contain many combining marks.
-    package func isNamed(_ other: String) -> Bool {
-        var (name, other) = (name, other)
-        return name.withUTF8 { bytes in other.withUTF8 { bytes.count == $0.count && bytes.elementsEqual($0) } }
-    }
+    package func isNamed(_ other: String) -> Bool { name.hasSameBytes(as: other) }
 
     package static func == (left: MessageHeader, right: MessageHeader) -> Bool {
         left.isNamed(right.name) && left.value == right.value

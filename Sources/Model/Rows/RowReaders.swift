@@ -1,4 +1,7 @@
 /// The users and groups that may read a row. They also need the right to read the table. Admins can read every row.
+///
+/// The names are in Unicode Normalization Form C, like the names in a token. So they can be compared byte by byte.
+/// Comparing them as strings would normalize them again for each subscriber, which is slow.
 package struct RowReaders: Equatable, Sendable {
     package let users: [String]
     package let groups: [String]
@@ -8,10 +11,19 @@ package struct RowReaders: Equatable, Sendable {
     /// The maximum total length of the names in bytes. Every node keeps the names in memory for every row.
     package static let byteLimit = 4_096
 
-    /// Sorts the names and removes duplicates, so that equal sets compare equal.
+    /// Normalizes and sorts the names and removes duplicates, so that equal sets compare equal.
     package init(users: [String], groups: [String]) {
-        self.users = Self.ordered(users)
-        self.groups = Self.ordered(groups)
+        self.init(composedUsers: users.map(\.composed), composedGroups: groups.map(\.composed))
+    }
+
+    private init(composedUsers: [String], composedGroups: [String]) {
+        users = Self.ordered(composedUsers)
+        groups = Self.ordered(composedGroups)
+    }
+
+    package static func == (left: RowReaders, right: RowReaders) -> Bool {
+        left.users.elementsEqual(right.users) { $0.hasSameBytes(as: $1) }
+            && left.groups.elementsEqual(right.groups) { $0.hasSameBytes(as: $1) }
     }
 
     /// The total length of all names in bytes.
@@ -19,26 +31,42 @@ package struct RowReaders: Equatable, Sendable {
 
     private static func ordered(_ names: [String]) -> [String] {
         var ordered: [String] = []
-        for name in names.sorted() where ordered.last != name { ordered.append(name) }
+        for name in names.sorted(by: { $0.bytesPrecede($1) }) where ordered.last?.hasSameBytes(as: name) != true {
+            ordered.append(name)
+        }
         return ordered
     }
 
     /// Whether `users` contains the user, or `groups` contains one of the user's groups. For anonymous users and users
     /// of other applications (``Principal/isForeign``), only `groups` is checked.
     package func include(_ principal: Principal) -> Bool {
-        (!principal.isAnonymous && !principal.isForeign && users.contains(principal.user))
-            || principal.groups.contains { groups.contains($0) }
+        (!principal.isAnonymous && !principal.isForeign && users.containsSorted(principal.user))
+            || principal.groups.contains { groups.containsSorted($0) }
     }
 
     /// Whether this list contains every user and group of `other`. Returns false if `other` is nil, because nil means
     /// everybody.
     func covers(_ other: RowReaders?) -> Bool {
         guard let other else { return false }
-        return self == other || (Set(users).isSuperset(of: other.users) && Set(groups).isSuperset(of: other.groups))
+        // Most writes do not change the readers.
+        if self == other { return true }
+        return other.users.allSatisfy(users.containsSorted) && other.groups.allSatisfy(groups.containsSorted)
     }
 
     package func union(_ other: RowReaders) -> RowReaders {
-        RowReaders(users: users + other.users, groups: groups + other.groups)
+        RowReaders(composedUsers: users + other.users, composedGroups: groups + other.groups)
+    }
+}
+
+extension [String] {
+    /// Whether the list has a name with the same bytes as `name`. The list must be sorted by bytes.
+    func containsSorted(_ name: String) -> Bool {
+        var (low, high) = (0, count)
+        while low < high {
+            let middle = (low + high) / 2
+            if self[middle].bytesPrecede(name) { low = middle + 1 } else { high = middle }
+        }
+        return low < count && self[low].hasSameBytes(as: name)
     }
 }
 

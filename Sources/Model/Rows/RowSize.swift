@@ -11,13 +11,13 @@ extension [String] {
     var memorySize: Int { reduce(0) { $0 + $1.memorySize } }
 
     /// How many bytes of memory this list's names use, not counting names that are also in `other`. Both lists must be
-    /// sorted.
+    /// sorted by bytes.
     fileprivate func sizeOfNames(notIn other: [String]) -> Int {
         var size = 0
         var index = 0
         for name in self {
-            while index < other.count, other[index] < name { index += 1 }
-            if index == other.count || other[index] != name { size += name.memorySize }
+            while index < other.count, other[index].bytesPrecede(name) { index += 1 }
+            if index < other.count, other[index].hasSameBytes(as: name) { index += 1 } else { size += name.memorySize }
         }
         return size
     }

@@ -14,8 +14,21 @@ extension String {
         return composed
     }
 
+    /// The text in Unicode Normalization Form C.
+    package var composed: String {
+        utf8.allSatisfy { $0 < 0x80 } ? self : String(decoding: composedBytes, as: UTF8.self)
+    }
+
+    /// Whether both texts have the same UTF-8 bytes. Unlike `==`, this method does not normalize them, so it is fast
+    /// even if they are full of combining marks.
+    package func hasSameBytes(as other: String) -> Bool {
+        guard utf8.count == other.utf8.count else { return false }
+        var (first, second) = (self, other)
+        return first.withUTF8 { first in second.withUTF8 { first.elementsEqual($0) } }
+    }
+
     /// Whether the UTF-8 bytes of this text sort before those of `other`.
-    func bytesPrecede(_ other: String) -> Bool {
+    package func bytesPrecede(_ other: String) -> Bool {
         var (first, second) = (self, other)
         return first.withUTF8 { first in second.withUTF8 { first.lexicographicallyPrecedes($0) } }
     }
@@ -38,6 +51,23 @@ extension String {
         // prefix.
         let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")
         return terminated < otherTerminated
+    }
+}
+
+/// A name that is reduced to a number, which is cheap to compare and to hash. All Unicode spellings of a name have the
+/// same number. The number differs from process to process.
+///
+/// A client cannot find two different names with the same number, because it is a 64-bit hash with a random key.
+package struct NameHash: Hashable, Sendable {
+    /// Never 0, so that a cache can use 0 for "not computed yet".
+    let value: Int
+
+    init(value: Int) { self.value = value }
+
+    package init(of name: String) {
+        var (composed, hasher) = (name.composed, Hasher())
+        composed.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
+        value = hasher.finalize() | 1
     }
 }
 

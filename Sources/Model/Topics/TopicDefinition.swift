@@ -18,6 +18,8 @@ package final class TopicDefinition: Equatable, Sendable {
     package let name: TopicName
     package let kind: Kind
     package let durability: Durability
+    /// Whether ``owner`` and ``groups`` are in Unicode Normalization Form C, like the names in a token.
+    private let hasComposedNames: Bool
     /// Distinguishes this topic from deleted topics of the same name. The first topic with a name has generation 1. If
     /// it is deleted and created again, the new topic has generation 2.
     package let generation: UInt32
@@ -44,10 +46,22 @@ package final class TopicDefinition: Equatable, Sendable {
         self.durability = durability
         self.owner = owner
         self.groups = groups
+        hasComposedNames = owner.isComposed && groups.allSatisfy(\.isComposed)
         self.created = created
         self.creator = creator
         permission = settings.permission
         retention = settings.retention == .unlimited ? nil : Boxed(settings.retention)
+    }
+
+    /// Whether the user from a token has the name of the topic's owner.
+    package func hasOwner(_ user: String) -> Bool { isSameName(owner, user) }
+
+    /// Whether a group from a token is one of the topic's ``groups``.
+    package func hasGroup(_ group: String) -> Bool { groups.contains { isSameName($0, group) } }
+
+    /// Compares bytes if possible. `==` would normalize the names again for each message and each subscriber.
+    private func isSameName(_ own: String, _ other: String) -> Bool {
+        hasComposedNames ? own.hasSameBytes(as: other) : own == other
     }
 
     package var settings: TopicSettings {

@@ -1,0 +1,51 @@
+import Model
+import Testing
+
+@Suite("The readers of a row")
+struct RowReadersTests {
+    private let composed = "ren\u{E9}"
+    private let decomposed = "rene\u{301}"
+
+    @Test("treat all Unicode spellings of a name as one name")
+    func spellings() {
+        let readers = RowReaders(users: [decomposed, composed], groups: [decomposed])
+        #expect(readers.users.map { Array($0.utf8) } == [Array(composed.utf8)])
+        #expect(readers == RowReaders(users: [composed], groups: [composed]))
+        #expect(readers.include(Principal(user: composed, roles: [])))
+        #expect(readers.include(Principal(user: "bob", groups: [composed], roles: [])))
+        #expect(!readers.include(Principal(user: "rene", groups: ["rene"], roles: [])))
+    }
+
+    @Test("still include a user whose name an older version stored in another spelling")
+    func storedSpelling() throws {
+        var writer = ByteWriter()
+        // The revision, the flag for readers, two users and no groups.
+        writer.varint(1)
+        writer.u8(1)
+        writer.varint(2)
+        for name in ["zoe", decomposed] { writer.string(name) }
+        writer.varint(0)
+        var reader = ByteReader(writer.bytes)
+        let readers = try #require(try RowVersion.decode(from: &reader).readers)
+        for name in ["zoe", composed] { #expect(readers.include(Principal(user: name, roles: []))) }
+    }
+
+    @Test("count a name in the row's weight once more only if it is not a former reader")
+    func weight() {
+        // Each of these names takes 256 bytes of memory, so it adds 1 to the weight.
+        func readers(_ letters: String) -> RowReaders {
+            RowReaders(users: letters.map { String(repeating: $0, count: 208) }, groups: [])
+        }
+        for (former, newCount) in [("", 3), ("bdf", 0), ("aceg", 3), ("abcd", 1), ("fg", 2)] {
+            let weight = RowSize.weight(key: "k", readers: readers("bdf"), former: .some(readers(former)))
+            #expect(weight == 1 + 3 + former.count + newCount, "\(former)")
+        }
+    }
+
+    @Test("include exactly the listed users", arguments: 0..<10)
+    func search(count: Int) {
+        let readers = RowReaders(users: (0..<count).reversed().map { "u\(2 * $0 + 1)" }, groups: [])
+        let included = (0...20).filter { readers.include(Principal(user: "u\($0)", roles: [])) }
+        #expect(included == (0..<count).map { 2 * $0 + 1 })
+    }
+}
