@@ -32,9 +32,11 @@ package final class GraphQLConversation: Dialect {
     private var stage = Stage.opened
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
-    private var operations: [String: GraphQLOperation] = [:]
+    /// The operations by their numbers. A lookup by id is slow if the id is full of Unicode combining marks.
+    private var operations: [UInt32: GraphQLOperation] = [:]
     private var lastNumber: UInt32 = 0
-    private var numbers: [UInt32: String] = [:]
+    /// The numbers of the operations by their ids.
+    private var numbers: [String: UInt32] = [:]
     /// The numbers of the operations that have all their replies from the broker, and wait for their turn to continue.
     private var ready = Deque<UInt32>()
 
@@ -75,7 +77,7 @@ package final class GraphQLConversation: Dialect {
             return [.request(Request(reference: RequestReference(id: payload, method: "ping"), command: .ping))]
         case .pong: return []
         case .subscribe(let id, let payload): return subscribe(id, payload)
-        case .complete(let id): return operations[id] == nil ? [] : end(id)
+        case .complete(let id): return numbers[id].map { end($0) } ?? []
         }
     }
 
@@ -104,7 +106,7 @@ package final class GraphQLConversation: Dialect {
 
     private func subscribe(_ id: String, _ payload: JSONView) -> [DialectStep] {
         guard case .acknowledged = stage else { return [.close(code: 4401, reason: "Unauthorized")] }
-        guard operations[id] == nil else {
+        guard numbers[id] == nil else {
             return [.close(code: 4409, reason: "Subscriber for \(id.excerpt()) already exists")]
         }
         let plan: GraphQLPlan
@@ -122,14 +124,14 @@ package final class GraphQLConversation: Dialect {
                 .send(GraphQLMessage.error(id, [GraphQLError(.subscriptionLimit(BranchID.limit), at: nil, path: [])]))
             ]
         }
-        lastNumber = BranchID(rawValue: lastNumber).next { numbers[$0.rawValue] != nil }.rawValue
+        lastNumber = BranchID(rawValue: lastNumber).next { operations[$0.rawValue] != nil }.rawValue
         let number = lastNumber
         do throws(GraphQLError) {
             try checkSize(adding: plan)
             let operation = try GraphQLOperation(id: id, number: number, plan: plan)
             try checkDuplicates(of: operation)
-            operations[id] = operation
-            numbers[number] = id
+            operations[number] = operation
+            numbers[id] = number
             return startOperation(operation)
         } catch {
             return [.send(GraphQLMessage.error(id, [error]))]
@@ -173,7 +175,7 @@ package final class GraphQLConversation: Dialect {
     }
 
     private func startOperation(_ operation: GraphQLOperation) -> [DialectStep] {
-        guard let source = operation.source else { return advance(operation.id) }
+        guard let source = operation.source else { return advance(operation.number) }
         let reference = RequestReference(id: nil, method: "subscribe", batch: operation.number)
         return [
             .open(operation.branch, operation.form),
@@ -183,8 +185,8 @@ package final class GraphQLConversation: Dialect {
 
     /// Continues to execute a query or mutation. Returns either further commands for the broker, or the response for
     /// the client.
-    private func advance(_ id: String) -> [DialectStep] {
-        guard let outcome = operations[id]?.advance(), let number = operations[id]?.number else { return [] }
+    private func advance(_ number: UInt32) -> [DialectStep] {
+        guard let outcome = operations[number]?.advance(), let id = operations[number]?.id else { return [] }
         switch outcome {
         case .needs(let pending):
             return pending.indices.map { index in
@@ -194,7 +196,7 @@ package final class GraphQLConversation: Dialect {
                         command: pending[index].command))
             }
         case .done(let result):
-            remove(id)
+            remove(number)
             return [.send(GraphQLMessage.next(id, result)), .send(GraphQLMessage.complete(id))]
         }
     }
@@ -202,19 +204,19 @@ package final class GraphQLConversation: Dialect {
     /// Continues the operation that has waited longest.
     package func stepsAfterYield() -> [DialectStep] {
         guard let number = ready.popFirst() else { return [] }
-        let steps = numbers[number].map { advance($0) } ?? []
+        let steps = advance(number)
         return ready.isEmpty ? steps : steps + [.yield]
     }
 
-    private func end(_ id: String) -> [DialectStep] {
-        guard let operation = remove(id), operation.source != nil else { return [] }
+    private func end(_ number: UInt32) -> [DialectStep] {
+        guard let operation = remove(number), operation.source != nil else { return [] }
         return [.end(operation.branch)]
     }
 
     @discardableResult
-    private func remove(_ id: String) -> GraphQLOperation? {
-        guard let operation = operations.removeValue(forKey: id) else { return nil }
-        numbers[operation.number] = nil
+    private func remove(_ number: UInt32) -> GraphQLOperation? {
+        guard let operation = operations.removeValue(forKey: number) else { return nil }
+        numbers[operation.id] = nil
         return operation
     }
 
@@ -231,18 +233,18 @@ package final class GraphQLConversation: Dialect {
         default: break
         }
         // Ignore the reply if the client has already ended the operation with `complete`.
-        guard let number = reference.batch, let id = numbers[number] else { return [] }
+        guard let number = reference.batch, operations[number] != nil else { return [] }
         if reference.method == "ask" {
             guard let index = reference.id.flatMap({ Int(String(decoding: $0, as: UTF8.self)) }),
-                operations[id]?.answer(index, reply) == true
+                operations[number]?.answer(index, reply) == true
             else { return [] }
             // Many operations can get their replies at the same moment, so they must not all continue at once.
             ready.append(number)
             return ready.count == 1 ? [.yield] : []
         }
-        if case .refused(let refusal) = reply { return fail(id, refusal) }
-        if let steps = presenceSteps(reply, id) { return steps }
-        guard case .subscribed(_, let cursors, _, _) = reply, let operation = operations[id], operation.wantsNotices
+        if case .refused(let refusal) = reply { return fail(number, refusal) }
+        if let steps = presenceSteps(reply, number) { return steps }
+        guard case .subscribed(_, let cursors, _, _) = reply, let operation = operations[number], operation.wantsNotices
         else {
             return []
         }
@@ -253,9 +255,9 @@ package final class GraphQLConversation: Dialect {
     /// so this method requests the topic's members. The second reply lists the members, and this method sends them to
     /// the client.
     ///
-    /// Returns `nil` if `id` is not a presence subscription.
-    private func presenceSteps(_ reply: Reply, _ id: String) -> [DialectStep]? {
-        guard let operation = operations[id], let topic = operation.presenceTopic else { return nil }
+    /// Returns `nil` if the operation is not a presence subscription.
+    private func presenceSteps(_ reply: Reply, _ number: UInt32) -> [DialectStep]? {
+        guard let operation = operations[number], let topic = operation.presenceTopic else { return nil }
         switch reply {
         case .subscribed:
             let reference = RequestReference(id: nil, method: "subscribe", batch: operation.number)
@@ -267,7 +269,7 @@ package final class GraphQLConversation: Dialect {
 
     package func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep] {
         guard let branch else { return steps(for: notice) }
-        guard let id = numbers[branch.rawValue], let operation = operations[id] else { return [] }
+        guard let operation = operations[branch.rawValue] else { return [] }
         switch notice {
         case .presence(let event): return [.send(operation.update(GraphQLPresence(event)))]
         case .presenceCount(let topic, let count):
@@ -280,9 +282,9 @@ package final class GraphQLConversation: Dialect {
             return [.send(operation.notice("cursor") { GraphQLMessage.cursors([(topic, cursor)], to: &$0) })]
         case .subscriptionEnded(let topic, let refusal):
             // If one topic fails, a wildcard subscription continues with its other topics.
-            return operation.follows(exactly: topic) ? fail(id, refusal) : []
+            return operation.follows(exactly: topic) ? fail(operation.number, refusal) : []
         case .figures(let report): return [.send(operation.update(report.figures))]
-        case .figuresEnded(let refusal): return fail(id, refusal)
+        case .figuresEnded(let refusal): return fail(operation.number, refusal)
         case .event, .opened, .typing, .request, .work, .consumer, .refused, .tokenExpiring, .draining, .instruction:
             return []
         }
@@ -312,9 +314,9 @@ package final class GraphQLConversation: Dialect {
     }
 
     /// Ends an operation and sends the client an `error` message.
-    private func fail(_ id: String, _ refusal: Refusal) -> [DialectStep] {
-        let path = operations[id].map { [GraphQLError.PathPart.key($0.responseKey)] } ?? []
-        let error = GraphQLError(refusal, at: operations[id]?.location, path: path)
-        return end(id) + [.send(GraphQLMessage.error(id, [error]))]
+    private func fail(_ number: UInt32, _ refusal: Refusal) -> [DialectStep] {
+        guard let operation = operations[number] else { return [] }
+        let error = GraphQLError(refusal, at: operation.location, path: [.key(operation.responseKey)])
+        return end(number) + [.send(GraphQLMessage.error(operation.id, [error]))]
     }
 }
