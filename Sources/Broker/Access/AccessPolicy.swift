@@ -372,14 +372,14 @@ extension TopicDefinition {
         let mask = settings.permission
         var rights = mask.guest
         if isOwned(by: principal) { rights.formUnion(mask.owner) }
-        if principal.groups.contains(where: { groups.contains($0) && $0 != Self.anonymousGroup }) {
+        if principal.groups.contains(where: { hasGroup($0) && !$0.hasSameBytes(as: Self.anonymousGroup) }) {
             rights.formUnion(mask.group)
         }
         return rights
     }
 
     private func isOwned(by principal: Principal) -> Bool {
-        principal.user == owner && !principal.isForeign
-            && (!principal.isAnonymous || groups.contains(Self.anonymousGroup))
+        hasOwner(principal.user) && !principal.isForeign
+            && (!principal.isAnonymous || hasGroup(Self.anonymousGroup))
     }
 }

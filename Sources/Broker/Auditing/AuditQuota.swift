@@ -54,7 +54,7 @@ package struct AuditQuota {
         let now = time.milliseconds / 3_600_000
         guard now != hour || isLast else { return [] }
         hour = now
-        return shares.filter { !$0.value.counted.isEmpty }.sorted { $0.key < $1.key }.map { user, share in
+        return shares.filter { !$0.value.counted.isEmpty }.sorted { $0.key.bytesPrecede($1.key) }.map { user, share in
             shares[existing: user].counted = [:]
             let counts = share.counted.sorted { $0.key.rawValue < $1.key.rawValue }.map {
                 "\($0.value) \($0.key.rawValue)"

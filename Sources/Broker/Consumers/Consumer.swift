@@ -75,7 +75,7 @@ package final class Consumer {
 
     /// The consumer's subscriptions that should receive a message. Group subscriptions are not included.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
-        if let session = message.excludedSession, sessions.contains(session) { return [] }
+        if message.excludedSession != nil, sessions.contains(where: { message.excludes(session: $0) }) { return [] }
         let matches = subscriptions.matching(message.topic)
         guard matches.contains(where: \.skipsOwn), sessions.contains(message.source) else { return matches }
         return matches.filter { !$0.skipsOwn }

@@ -108,8 +108,8 @@ package struct ConsumerSubscription: Equatable, Sendable {
         /// Compares group names byte by byte, as ``ConsumerKey`` does. `String` equality would treat two groups as the
         /// same if their names differ only in Unicode normalization.
         package static func == (left: ID, right: ID) -> Bool {
-            left.filter == right.filter && left.group == right.group
-                && (left.group ?? "").utf8.elementsEqual((right.group ?? "").utf8)
+            left.filter == right.filter && (left.group == nil) == (right.group == nil)
+                && (left.group ?? "").hasSameBytes(as: right.group ?? "")
         }
 
         package func hash(into hasher: inout Hasher) {

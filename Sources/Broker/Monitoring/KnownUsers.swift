@@ -68,6 +68,9 @@ struct KnownUsers {
         let found = lists.values.filter { $0.origin.node == node }
         let names = Set(found.flatMap(\.names))
         let isComplete = found.allSatisfy { $0.count == $0.names.count }
-        return (Array(names.sorted().prefix(limit)), isComplete ? names.count : found.reduce(0) { $0 + $1.count })
+        return (
+            Array(names.sorted { $0.bytesPrecede($1) }.prefix(limit)),
+            isComplete ? names.count : found.reduce(0) { $0 + $1.count }
+        )
     }
 }

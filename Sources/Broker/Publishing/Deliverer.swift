@@ -154,7 +154,7 @@ final class Deliverer: RecordDeliverer {
         if message.row != nil, message.topic == .retained, !item.isSilent {
             retained.retainedChanged(message, at: item.sequence)
         }
-        if let session = message.excludedSession { feeds.unlist(session, from: topic, &turn) }
+        if message.excludedSession != nil { feeds.unlistSession(excludedBy: message, from: topic, &turn) }
         if lost > head {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: feeds.jumpReason(topic))
             feeds.skipMissingOffsets(gap, topic, &turn)

@@ -7,6 +7,9 @@ package final class Feeds {
     private let authorizer: Authorizer
     private var listedBranches: [TopicIndex: ConnectionList] = [:]
 
+    /// Checking the ids of this many followers takes about as long as delivering a message to one receiver.
+    private static let searchedFollowersPerDelivery = 8
+
     package init(context: ShardContext, authorizer: Authorizer) {
         self.context = context
         self.authorizer = authorizer
@@ -125,10 +128,16 @@ package final class Feeds {
         context.sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 
-    /// Takes the named session off the topic's broadcast list, because the topic's next message must not go to that
-    /// session. The session is put back on the list after the current batch of messages.
-    func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
-        for sessionIndex in context.topics[topic].followers(where: { context.sessions[ifOpen: $0]?.name == name }) {
+    /// Takes the session that must not receive `message` off the topic's broadcast list. The session is put back on the
+    /// list after the current batch of messages.
+    func unlistSession(excludedBy message: Message, from topic: TopicIndex, _ turn: inout Turn) {
+        guard context.topics[topic].list != nil else { return }
+        // The search also visits followers that get no live messages, so counting the deliveries is not enough.
+        turn.countUpdates(context.topics[topic].followerCount / Self.searchedFollowersPerDelivery)
+        let excluded = context.topics[topic].followers { sessionIndex in
+            (context.sessions[ifOpen: sessionIndex]?.name).map { message.excludes(session: $0) } ?? false
+        }
+        for sessionIndex in excluded {
             guard case .listed = context.sessions[sessionIndex].feeds[topic]?.stage else { continue }
             sendListCursor(topic, &turn)
             move(sessionIndex, topic, to: .selective(seen: context.topics[topic].heads, after: 0), &turn)
@@ -143,7 +152,7 @@ package final class Feeds {
         _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
-        let isExcluded = !item.isSnapshot && selected.message.excludedSession == context.sessions[sessionIndex].name
+        let isExcluded = !item.isSnapshot && selected.message.excludes(session: context.sessions[sessionIndex].name)
         let sight =
             item.isSilent || isExcluded
             ? .hidden : authorizer.visibility(of: item, selected.message, sessionIndex, &selected.reportReaders)

@@ -4,7 +4,7 @@ import Model
 /// The filter conditions of one subscription. A message must meet all of them.
 package struct Selector: Hashable {
     /// The accepted events; nil accepts all.
-    private let events: Set<String>?
+    private let events: Events?
     fileprivate let fields: [Field]
     private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
@@ -15,6 +15,9 @@ package struct Selector: Hashable {
     /// A hash of `fields`, used as the key in a cache of match results. Nil if there are only a few fields, because
     /// checking them is as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
+
+    /// The names of events, by their hashes. A lookup by name would normalize the name for each subscriber.
+    fileprivate typealias Events = [NameHash: String]
 
     /// A condition for a top-level key of the message.
     fileprivate struct Field: Hashable {
@@ -29,9 +32,9 @@ package struct Selector: Hashable {
         private let first: Int
         private let second: Int
 
-        init(events: Set<String>? = nil, fields: [Field], headers: [HeaderCondition] = []) {
+        init(events: Events? = nil, fields: [Field], headers: [HeaderCondition] = []) {
             var hasher = Hasher()
-            hasher.combine(events)
+            hasher.combine(events.map { Set($0.keys) })
             hasher.combine(fields)
             hasher.combine(headers)
             var extended = hasher
@@ -49,15 +52,15 @@ package struct Selector: Hashable {
     private static let overhead = 64
 
     /// Matches no message. A queue group member has this selector, because it gets its messages only from the group.
-    static var nothing: Selector { Selector(events: [], fields: []) }
+    static var nothing: Selector { Selector(events: [:], fields: []) }
 
-    private init(events: Set<String>?, fields: [Field], headers: [HeaderCondition] = []) {
+    private init(events: Events?, fields: [Field], headers: [HeaderCondition] = []) {
         self.events = events
         self.fields = fields
         self.headers = headers
         let headersSize = headers.reduce(0) { $0 + $1.size }
         size =
-            (events ?? []).reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
+            (events ?? [:]).values.reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
             + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.value.size }
         fingerprint = fields.count >= Self.fingerprintThreshold ? Fingerprint(fields: fields) : nil
         identity = Fingerprint(events: events, fields: fields, headers: headers)
@@ -70,7 +73,7 @@ package struct Selector: Hashable {
         guard size <= limit else {
             throw .invalidMessage("the subscription's filters have \(size) bytes; they may have at most \(limit)")
         }
-        var events: Set<String>?
+        var events: Events?
         var fields: [Field] = []
         var headers: [HeaderCondition] = []
         for condition in conditions {
@@ -96,9 +99,9 @@ package struct Selector: Hashable {
         self.init(events: events, fields: fields, headers: headers)
     }
 
-    private static func events(_ names: [String], after events: Set<String>?) throws(Refusal) -> Set<String> {
+    private static func events(_ names: [String], after events: Events?) throws(Refusal) -> Events {
         guard events == nil else { throw .invalidMessage("a filter names the event twice; name it once") }
-        return Set(names)
+        return Events(names.map { (NameHash(of: $0), $0) }) { first, _ in first }
     }
 
     /// Whether every message matches.
@@ -109,7 +112,8 @@ package struct Selector: Hashable {
 
     /// A description for people who operate the broker.
     var description: String {
-        let names = events.map { "the event \($0.sorted().prefix(5).map { "\"\($0)\"" }.joined(separator: " or "))" }
+        let sortedEvents = events?.values.sorted { $0.bytesPrecede($1) }
+        let names = sortedEvents.map { "the event \($0.prefix(5).map { "\"\($0)\"" }.joined(separator: " or "))" }
         let members = fields.prefix(5).map { "a matching \"\(String(decoding: $0.key, as: UTF8.self))\"" }
         let tags = headers.isEmpty ? [] : ["certain headers"]
         return ((names.map { [$0] } ?? []) + members + tags).joined(separator: " and ")
@@ -117,7 +121,7 @@ package struct Selector: Hashable {
 
     /// Whether a message meets the conditions on its event and its headers.
     fileprivate func acceptsEventAndHeaders(of message: Message) -> Bool {
-        if let events, !events.contains(message.event) { return false }
+        if let events, events.index(forKey: message.eventHash) == nil { return false }
         return headers.allSatisfy { $0.matches(message) }
     }
 

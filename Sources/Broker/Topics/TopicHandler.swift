@@ -36,7 +36,8 @@ final class TopicHandler {
         let groups = session.principal.groups(
             forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
         let creation = TopicCreation(
-            name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
+            name: create.name, kind: create.kind, durability: create.durability,
+            owner: create.owner?.composed ?? defaultOwner,
             groups: reservation.map { [$0.owner] } ?? groups,
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream

@@ -45,7 +45,7 @@ package struct PusherSignedRequest: Sendable {
         guard let timestamp = Int64(parameters["auth_timestamp"] ?? ""),
             (seconds - tolerance...seconds + tolerance).contains(timestamp)
         else { throw .unauthorized("\"auth_timestamp\" must be within \(tolerance) s of the node's time, \(seconds)") }
-        let query = parameters.filter { $0.key != "auth_signature" }.sorted { $0.key < $1.key }
+        let query = parameters.filter { $0.key != "auth_signature" }.sorted { $0.key.bytesPrecede($1.key) }
             .map { "\($0.key)=\($0.value)" }.joined(separator: "&")
         let texts = paths.map { "\(method)\n\($0)\n\(query)" }
         let given = Array((parameters["auth_signature"] ?? "").utf8)

@@ -1,0 +1,109 @@
+import Broker
+import Model
+import Testing
+
+/// Swift normalizes a string that is not ASCII each time it compares or hashes it. That is slow for combining marks.
+@Suite("A name with combining marks")
+struct CombiningMarkTests {
+    enum Place: CaseIterable { case except, event, readers }
+
+    /// The instructions for delivering one message that has `name` in the given place.
+    private func deliveryCost(of name: String, in place: Place, subscribers: UInt32) -> Int? {
+        let bench = Bench()
+        bench.create("t", kind: place == .readers ? .table : .stream)
+        for index in 1...subscribers {
+            let conditions: [Command.Condition] = place == .event ? [.event("other")] : []
+            bench.send(.follow("t", conditions: conditions), from: bench.open(index))
+        }
+        bench.settle()
+        var publish = Command.Publish(
+            topic: topic("t"), payload: Array("1".utf8), event: place == .event ? name : "new-message",
+            key: place == .readers ? "k" : nil)
+        if place == .except { publish.excludedSession = name }
+        if place == .readers { publish.readers = .changed(RowReaders(users: [name], groups: [])) }
+        let publisher = bench.open(0, Principal(user: "root", roles: ["admin"]))
+        // Swift sets up types and globals at their first use. That work must not be counted.
+        bench.send(.publish(publish), from: publisher)
+        bench.settle()
+        return bench.instructions {
+            bench.send(.publish(publish), from: publisher)
+            bench.deliver()
+        }
+    }
+
+    private static let isOptimized: Bool = {
+        #if DEBUG
+            false
+        #else
+            true
+        #endif
+    }()
+
+    @Test(
+        "is not normalized again for each subscriber",
+        .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: Place.allCases)
+    func costPerSubscriber(place: Place) {
+        func costOfFourMore(_ name: String) -> Int? {
+            guard let few = deliveryCost(of: name, in: place, subscribers: 1),
+                let many = deliveryCost(of: name, in: place, subscribers: 5)
+            else { return nil }
+            return many - few
+        }
+        guard let plain = costOfFourMore(String(repeating: "x", count: 121)),
+            let marked = costOfFourMore("x" + String(repeating: "\u{301}", count: 60))
+        else { return }
+        // Normalizing the name takes tens of thousands of instructions.
+        #expect(marked - plain < 4 * 5_000)
+    }
+
+    @Test("matches a filter on the event in any spelling", arguments: [false, true])
+    func eventSpellings(isFilterComposed: Bool) {
+        let (composed, decomposed) = ("caf\u{E9}", "cafe\u{301}")
+        let bench = Bench()
+        bench.create("t")
+        let (subscriber, publisher) = (bench.open(0), bench.open(1))
+        bench.send(.follow("t", conditions: [.event(isFilterComposed ? composed : decomposed)]), from: subscriber)
+        bench.settle()
+        var events: [String] = []
+        bench.onNotice = { _, notice in
+            if case .event(let item) = notice, let message = item.record.message { events.append(message.event) }
+        }
+        for event in [composed, "cafe", decomposed] {
+            bench.send(.publish(Command.Publish(topic: topic("t"), payload: [49], event: event)), from: publisher)
+            bench.settle()
+        }
+        #expect(events == [composed, decomposed])
+    }
+
+    @Test("names a topic's owner or group in any spelling", arguments: [false, true])
+    func ownerSpellings(isStoredComposed: Bool) {
+        let stored = isStoredComposed ? "ren\u{E9}" : "rene\u{301}"
+        let definition = TopicDefinition(
+            name: topic("t"), generation: 1, kind: .stream, durability: .disk, owner: stored, groups: [stored],
+            created: .zero, creator: TestLedger.origin(1),
+            settings: TopicSettings(permission: PermissionMask(rawValue: 0)!))
+        #expect(definition.hasOwner("ren\u{E9}") && definition.hasGroup("ren\u{E9}"))
+        #expect(!definition.hasOwner("rene") && !definition.hasGroup("rene"))
+    }
+}
+
+@Suite("A message that excludes a session")
+struct ExcludedSessionTests {
+    @Test("ends the delivery step if the search for that session visits many followers")
+    func searchIsCounted() {
+        let bench = Bench(receiversPerStep: 256)
+        bench.create("t")
+        let clients = (0..<801).map { bench.open(UInt32($0)) }
+        for client in clients { bench.send(.follow("t"), from: client) }
+        bench.settle()
+        for client in clients.dropFirst() { bench.congest(client) }
+        for _ in 0..<20 {
+            let draft = Draft(
+                topic: topic("t"), event: "e", key: nil, publisher: "bob", source: "s9", messageID: nil,
+                timeToLive: nil, payload: [49], metadata: MessageMetadata(contentType: .json, excludedSession: "gone"))
+            _ = bench.ledger.publish([draft])
+        }
+        bench.run { $0.deliverStep(takingAtMost: 512, at: bench.now, into: &$1) }
+        #expect(bench.shard.isBehind)
+    }
+}
