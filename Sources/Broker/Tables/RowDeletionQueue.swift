@@ -40,24 +40,32 @@ struct RowDeletionQueue {
         byteCount += draft.size
     }
 
-    /// The deletions that can now start to read their rows from the log, each with its queue index and row key. A
-    /// deletion is left out if an earlier item in the queue has the same key.
-    var readable: [(index: Int, key: String)] {
-        var keys: Set<String> = []
-        return items.prefix(Self.readLimit).enumerated().compactMap { index, item in
-            guard let key = item.draft.key, keys.insert(key).inserted, item.state == .unread else { return nil }
-            return (index, key)
-        }
+    /// The deletion that can read its row next, with its queue index and row key. Nil if there is none, or if it must
+    /// wait for an earlier item with the same key.
+    ///
+    /// Reads start strictly in queue order. So a row in memory never waits for a read that has not started. Otherwise,
+    /// such rows could use up the limit in ``RowDeletions``, and that read could never start.
+    var nextReadable: (index: Int, key: String)? {
+        guard let index = items.prefix(Self.readLimit).firstIndex(where: { $0.state == .unread }),
+            let key = items[index].draft.key, !items[..<index].contains(where: { $0.draft.key == key })
+        else { return nil }
+        return (index, key)
     }
+
+    /// The number of deletions that have read their rows, and wait for earlier items.
+    var readRowCount: Int { items.count(where: { $0.state == .ready && $0.draft.endsRow }) }
 
     /// Records that the deletion at this queue index has started to read its row.
     mutating func markReading(at index: Int, by id: ReadID) { items[index].state = .reading(id) }
 
     /// Stores the row that a read has found. Pass nil if the row does not exist.
-    mutating func found(_ row: FormerRow?, by id: ReadID) {
-        guard let index = items.firstIndex(where: { $0.state == .reading(id) }) else { return }
+    ///
+    /// - Returns: whether a deletion was waiting for this read.
+    mutating func found(_ row: FormerRow?, by id: ReadID) -> Bool {
+        guard let index = items.firstIndex(where: { $0.state == .reading(id) }) else { return false }
         items[index].draft.row?.former = row
         items[index].state = .ready
+        return true
     }
 
     /// Removes and returns the publishes at the front that no longer have to wait.

@@ -10,12 +10,18 @@ package struct RowDeletions {
     private static let byteLimit = 64 << 20
     /// The approximate memory of a delayed publish without its payload.
     private static let overhead = 512
+    /// The maximum of `rowCount`. With the default message size limit, these rows take at most 64 MiB.
+    private static let rowLimit = 64
 
     private let readBytes: Int
     /// The delayed publishes of each table. A table has an entry only while a publish is waiting.
     private var queues: [TopicName: RowDeletionQueue] = [:]
     /// The approximate memory of the publishes in `queues`.
     private var byteCount = 0
+    /// The number of old row values that are being read, or that wait in `queues`.
+    private var rowCount = 0
+    /// The tables that may have a row to read, in round-robin order.
+    private var waitingTables = ArrivalList<TopicName>()
 
     /// - Parameter readBytes: the maximum number of bytes to read when the last value of a row is looked up.
     package init(readBytes: Int) { self.readBytes = readBytes }
@@ -35,9 +41,17 @@ package struct RowDeletions {
 
     /// Starts to read the last values of the rows that are waiting to be deleted. The reads see the table as of the
     /// local sequence number `last`.
+    ///
+    /// Only a limited number of rows are in memory at once, so the tables take turns. This method therefore also starts
+    /// the reads of other tables that were waiting for room.
     package mutating func readRows(of table: TopicName, through last: UInt64, _ topics: Topics, _ turn: inout Turn) {
-        let generation = topics[table]?.definition.generation ?? 0
-        for (index, key) in queues[table]?.readable ?? [] {
+        if isBlocking(table) { waitingTables.append(table) }
+        while rowCount < Self.rowLimit, let table = waitingTables.first(where: { _ in true }) {
+            waitingTables.remove(table)
+            guard let (index, key) = queues[table]?.nextReadable else { continue }
+            waitingTables.append(table)
+            rowCount += 1
+            let generation = topics[table]?.definition.generation ?? 0
             let id = turn.newRead(for: .removal(table))
             queues[existing: table].markReading(at: index, by: id)
             let read = TopicRead(
@@ -56,7 +70,8 @@ package struct RowDeletions {
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of table: TopicName, _ sessions: inout Sessions
     ) -> PublishBatch {
         let found = try? result.get().messages.first
-        queues[table]?.found(found.flatMap { FormerRow($0.record) }, by: id)
+        let isAwaited = queues[table]?.found(found.flatMap { FormerRow($0.record) }, by: id) ?? false
+        if !isAwaited { rowCount -= 1 }
         var batch = PublishBatch()
         for (draft, entry) in queues[table]?.removeReady() ?? [] {
             // If the client asked for a `stored` or `replicated` acknowledgement, its reply stays pending until the
@@ -64,10 +79,14 @@ package struct RowDeletions {
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             sessions.release(bytes: entry.heldBytes, of: entry.connection)
             byteCount -= Self.cost(of: entry)
+            if draft.endsRow { rowCount -= 1 }
             batch.drafts.append(draft)
             batch.entries.append(entry)
         }
-        if queues[table]?.isEmpty == true { queues[table] = nil }
+        if queues[table]?.isEmpty == true {
+            queues[table] = nil
+            waitingTables.remove(table)
+        }
         batch.removals = [table]
         return batch
     }
@@ -78,6 +97,9 @@ package struct RowDeletions {
     /// The queued rows must not go to a new topic with the same name, because the wrong users could read them there.
     /// The new topic may have other permissions. It may also be a stream, which has no access control for single rows.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
+        // A read that is still running keeps counting until its result arrives.
+        rowCount -= queues[table]?.readRowCount ?? 0
+        waitingTables.remove(table)
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)
             sessions.release(bytes: entry.heldBytes, of: entry.connection)

@@ -4,6 +4,8 @@ import Testing
 
 @Suite("The row deletions of a loop")
 struct RowDeletionsTests {
+    private typealias Read = (id: ReadID, table: TopicName)
+
     private let table = topic("table")
 
     private func append(_ event: RowEvent, _ key: String, to deletions: inout RowDeletions, in name: TopicName? = nil) {
@@ -38,6 +40,50 @@ struct RowDeletionsTests {
         #expect(deletions.isFull(table))
         deletions.tableEnded(table, &sessions, &turn)
         #expect(turn.effects.count == 1_024 && !deletions.isBlocking(table))
+    }
+
+    /// Starts the reads that are possible, and returns them.
+    private func startReads(of table: TopicName, in deletions: inout RowDeletions, _ turn: inout Turn) -> [Read] {
+        let earlier = turn.effects.count
+        deletions.readRows(of: table, through: 0, Topics(), &turn)
+        return turn.effects.dropFirst(earlier).compactMap { effect -> Read? in
+            guard case .read(let id, let read) = effect else { return nil }
+            return (id, read.topic)
+        }
+    }
+
+    @Test("keep at most 64 rows in memory, and finish in any order of reads", arguments: [false, true], [1, 2])
+    func rowLimit(newestFirst: Bool, deletionsPerKey: Int) {
+        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
+        var (reads, answered, finished) = ([Read](), 0, 0)
+        for name in (0..<100).map({ topic("table\($0)") }) {
+            for index in 0..<8 { append(.delete, "\(index / deletionsPerKey)", to: &deletions, in: name) }
+            reads += startReads(of: name, in: &deletions, &turn)
+        }
+        #expect(reads.count == 64)
+        while !reads.isEmpty {
+            let read = newestFirst ? reads.removeLast() : reads.removeFirst()
+            answered += 1
+            finished += deletions.rowRead(read.id, .failure(.rateLimited), of: read.table, &sessions).drafts.count
+            reads += startReads(of: read.table, in: &deletions, &turn)
+            #expect(reads.count + answered - finished <= 64)
+        }
+        #expect(finished == 800)
+    }
+
+    @Test("give the room of a deleted table's rows to other tables")
+    func rowsOfEndedTable() {
+        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
+        let other = topic("other")
+        for index in 0..<64 {
+            for name in [table, other] { append(.delete, "\(index)", to: &deletions, in: name) }
+        }
+        let reads = startReads(of: table, in: &deletions, &turn)
+        #expect(startReads(of: other, in: &deletions, &turn).isEmpty)
+        for read in reads.suffix(60) { _ = deletions.rowRead(read.id, .failure(.rateLimited), of: table, &sessions) }
+        deletions.tableEnded(table, &sessions, &turn)
+        for read in reads.prefix(4) { _ = deletions.rowRead(read.id, .failure(.rateLimited), of: table, &sessions) }
+        #expect(startReads(of: table, in: &deletions, &turn).map { $0.table } == Array(repeating: other, count: 64))
     }
 
     @Test("are limited for all tables together")
