@@ -6,7 +6,7 @@ import Synchronization
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class PayloadBudget: Sendable {
     /// Payloads of at most this many bytes are always admitted, so that a flood of large messages does not block small
-    /// ones. The number of small messages is limited elsewhere, by ``WaitingInputs``.
+    /// ones. The number of small messages is limited elsewhere, by `RequestBacklog` and ``WaitingInputs``.
     private static let freeBytes = 1_024
 
     package enum Outcome: Sendable {
@@ -44,8 +44,7 @@ package final class PayloadBudget: Sendable {
     private static func refusal(of message: PeerMessage) -> Outcome? {
         switch message {
         case .reply(let id, _, _, let session), .failed(let id, _, let session):
-            let text = "a reply was dropped because too many messages wait on this node: the outcome is unknown"
-            return .admitted(.failed(id, text, from: session), reserved: 0)
+            return .admitted(.droppedReply(to: id, from: session), reserved: 0)
         case .request(let request):
             let answer = PeerMessage.unanswered(request.id, .busy, from: request.session)
             return .declined(answer: answer, node: request.id.origin.node, loop: request.id.loop)
@@ -61,6 +60,12 @@ package final class PayloadBudget: Sendable {
 }
 
 extension PeerMessage {
+    /// The error that ends a request if the requester's event loop has no room for one of its replies.
+    package static func droppedReply(to id: RequestID, from session: String) -> PeerMessage {
+        let text = "a reply was dropped because too many messages wait on this node: the outcome is unknown"
+        return .failed(id, text, from: session)
+    }
+
     /// The size of the client's data in a request, reply or group message, in bytes; 0 for other messages.
     package var payloadCount: Int {
         switch self {

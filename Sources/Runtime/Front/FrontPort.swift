@@ -16,6 +16,8 @@ package struct FrontPort: Sendable {
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
+    /// Limits the number of requests and replies that other loops have queued for this loop.
+    private let requests = RequestBacklog()
     /// Limits the total size of the typing events that wait for this loop.
     let typing = TypingBudget()
     let fence = DeliveryFence()
@@ -94,14 +96,35 @@ package struct FrontPort: Sendable {
     }
 
     /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
-    /// If too many bytes already wait for the loop, the message is refused (``PayloadBudget``).
+    /// If too much already waits for the loop, the message is dropped (``RequestBacklog``) or refused
+    /// (``PayloadBudget``).
     package func deliver(_ peerMessage: PeerMessage) {
+        switch requests.admit(peerMessage) {
+        case .counted: enqueue(peerMessage, countedIn: requests)
+        case .exempt: enqueue(peerMessage, countedIn: nil)
+        case .dropped: break
+        case .replaced(let failure):
+            run { [requests] loop in
+                requests.release(failure: failure)
+                loop.deliver(failure, reserved: 0)
+            }
+        }
+    }
+
+    private func enqueue(_ peerMessage: PeerMessage, countedIn backlog: RequestBacklog?) {
         switch payloads.admit(peerMessage) {
         case .admitted(.instruction(let instruction), let reserved):
             runBeforeNewRecords { loop, _ in loop.deliver(.instruction(instruction), reserved: reserved) }
-        case .admitted(let message, let reserved): run { $0.deliver(message, reserved: reserved) }
+        case .admitted(let message, let reserved):
+            run { loop in
+                backlog?.release()
+                loop.deliver(message, reserved: reserved)
+            }
         case .declined(let answer, let node, let sender):
-            run { $0.services.send(answer, to: node, loop: sender, from: $0.index) }
+            run { loop in
+                backlog?.release()
+                loop.services.send(answer, to: node, loop: sender, from: loop.index)
+            }
         }
     }
 
