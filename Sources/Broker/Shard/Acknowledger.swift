@@ -23,6 +23,7 @@ package final class Acknowledger {
         _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) {
         let entry = acknowledgements.append(content, level, of: sequence, connection, reference, &turn)
+        acknowledgements.dropAbandonedReplies { [context] in context.sessions.index(of: $0) != nil }
         if let entry { acknowledge(entry, &turn) }
     }
 

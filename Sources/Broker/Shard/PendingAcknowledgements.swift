@@ -4,6 +4,9 @@ import Model
 /// Replies that are deferred until a record is on this node's disk (`stored`), or on the disks of a majority of the
 /// replicas (`replicated`).
 package struct PendingAcknowledgements {
+    /// Below this number of replies, it is not worth looking for those of closed connections.
+    private static let minimumSweepCount = 1_024
+
     private let limit: Duration
     private var stored: Level
     private var replicated = Level(through: 0)
@@ -60,6 +63,17 @@ package struct PendingAcknowledgements {
         return nil
     }
 
+    /// Drops the replies that wait for replicas although their connection has closed. The limit of each connection does
+    /// not cover them, because a client can reconnect.
+    ///
+    /// Call this after each ``append(_:_:of:_:_:_:)``. It scans the replies only when their number has doubled.
+    package mutating func dropAbandonedReplies(isOpen: (ConnectionID) -> Bool) {
+        replicated.sweepIfDue { entry in
+            guard case .reply = entry.content else { return false }
+            return !isOpen(entry.connection)
+        }
+    }
+
     /// Called when everything up to the local sequence number `sequence` is on this node's disk.
     ///
     /// - Returns: the replies that can now be sent.
@@ -93,6 +107,8 @@ package struct PendingAcknowledgements {
         private var entries = Deque<Entry>()
         /// The earliest time at which an entry can expire. The first actual deadline may be later.
         private(set) var earliest = MonotonicTime.distantFuture
+        /// The number of entries at which the next sweep is due.
+        private var sweepCount = PendingAcknowledgements.minimumSweepCount
 
         init(through: UInt64) { self.through = through }
 
@@ -105,6 +121,12 @@ package struct PendingAcknowledgements {
             while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }
             entries.insert(entry, at: index)
             earliest = min(earliest, entry.deadline)
+        }
+
+        mutating func sweepIfDue(removing isAbandoned: (Entry) -> Bool) {
+            guard entries.count >= sweepCount else { return }
+            entries.removeAll(where: isAbandoned)
+            sweepCount = max(PendingAcknowledgements.minimumSweepCount, 2 * entries.count)
         }
 
         mutating func advance(to sequence: UInt64) -> [Entry] {

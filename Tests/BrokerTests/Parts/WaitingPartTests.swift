@@ -30,6 +30,19 @@ struct PendingAcknowledgementsTests {
         #expect(!pending.awaitsStorage && !pending.awaitsReplicas)
     }
 
+    @Test("do not pile up for closed connections")
+    func closedConnections() {
+        var pending = pending()
+        var turn = Turn()
+        for sequence: UInt64 in 1...10_000 {
+            _ = append(sequence, .replicated, to: &pending, &turn)
+            pending.dropAbandonedReplies { $0.index % 100 == 0 }
+        }
+        let connections = pending.replicated(through: 10_000).map(\.connection.index)
+        #expect(connections.count <= 1_024)
+        #expect(connections.filter { $0 % 100 == 0 }.count == 100)
+    }
+
     @Test("end after their limit")
     func limit() {
         var pending = pending()
