@@ -5,7 +5,7 @@ import Model
 package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// The filter changes that at least one reachable member has not confirmed yet, ordered by version.
-    private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
+    private var unconfirmed = PendingConfirmations()
     /// For each peer, the newest version of this node's subscription list that the peer has confirmed. This node
     /// remembers the version even if the peer restarts.
     private var forwarding: [NodeID: UInt64] = [:]
@@ -39,7 +39,7 @@ package struct InterestAnnouncements {
             for filter in change.added where difference.removed.remove(filter) == nil {
                 difference.added.insert(filter)
             }
-            unconfirmed.append((request.loop, request.id, local.version))
+            unconfirmed.append(loop: request.loop, id: request.id, version: local.version)
         }
         return local.version == difference.base ? nil : difference
     }
@@ -65,8 +65,6 @@ package struct InterestAnnouncements {
     /// Call this when every reachable member has confirmed `version`. Removes and returns the changes up to that
     /// version.
     package mutating func removeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
-        let done = unconfirmed.prefix { $0.version <= version }
-        unconfirmed.removeFirst(done.count)
-        return done.map { ($0.loop, $0.id) }
+        unconfirmed.remove(through: version)
     }
 }

@@ -18,8 +18,7 @@ package struct PresenceAnnouncements {
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
     /// The presence changes that some reachable node has not received yet, and the event loop that waits for each.
-    /// `version` is the version of this node's presence set that includes the change. Sorted by `version`.
-    private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
+    private var unconfirmed = PendingConfirmations()
 
     /// - Parameter node: this node.
     package init(node: NodeID) { self.node = node }
@@ -64,7 +63,9 @@ package struct PresenceAnnouncements {
 
     /// Registers an event loop that wants to be notified when every reachable member has received all presence changes
     /// so far.
-    package mutating func awaitConfirmation(loop: Int, id: UInt64) { unconfirmed.append((loop, id, local.version)) }
+    package mutating func awaitConfirmation(loop: Int, id: UInt64) {
+        unconfirmed.append(loop: loop, id: id, version: local.version)
+    }
 
     /// Whether an event loop is waiting to hear that all reachable members have received its presence changes.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
@@ -74,9 +75,7 @@ package struct PresenceAnnouncements {
     /// - Parameter version: the version of this node's presence set that every reachable member has received. Loops
     ///   that need a later version keep waiting.
     package mutating func removeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
-        let done = unconfirmed.prefix { $0.version <= version }
-        unconfirmed.removeFirst(done.count)
-        return done.map { ($0.loop, $0.id) }
+        unconfirmed.remove(through: version)
     }
 
     // MARK: Peers' clients

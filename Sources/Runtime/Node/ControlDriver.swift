@@ -213,15 +213,24 @@ package final class ControlDriver: Sendable {
     package func interested(
         loop: Int, id: UInt64, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void
     ) {
-        confirmations.withLock { $0[id] = confirmed }
+        awaitConfirmation(id, confirmed)
         post(.interested([InterestChange(loop: loop, id: id, added: added, removed: removed)]))
     }
 
     /// Calls `confirmed` when every reachable member has acknowledged the subscription and presence changes that were
     /// announced so far.
     package func confirmAnnouncements(loop: Int, id: UInt64, confirmed: @escaping @Sendable () -> Void) {
-        confirmations.withLock { $0[id] = confirmed }
+        awaitConfirmation(id, confirmed)
         post(.confirmAnnouncements(loop: loop, id: id))
+    }
+
+    /// Keeps a callback until the confirmation `id` arrives. The control plane forgets old requests without notice
+    /// (``PendingConfirmations``), so their callbacks must go too. The ids are consecutive numbers.
+    private func awaitConfirmation(_ id: UInt64, _ confirmed: @escaping @Sendable () -> Void) {
+        confirmations.withLock {
+            $0[id] = confirmed
+            $0[id &- UInt64(PendingConfirmations.limit)] = nil
+        }
     }
 
     /// Runs `body` on the control loop, after all queued inputs.

@@ -139,6 +139,15 @@ struct PresenceAnnouncementsTests {
         #expect(right.merge([set("a")], base: 4, from: first, topics: noTopics).count == 1)
     }
 
+    @Test("forget the oldest requests for a confirmation while a peer confirms nothing")
+    func confirmationLimit() {
+        var left = PresenceAnnouncements(node: first)
+        for id in 0..<UInt64(PendingConfirmations.limit + 10) { left.awaitConfirmation(loop: 0, id: id) }
+        let confirmed = left.removeConfirmed(through: .max)
+        #expect(confirmed.count == PendingConfirmations.limit)
+        #expect(confirmed.first?.id == 10)
+    }
+
     @Test("are confirmed once, when every peer has their version")
     func confirmed() {
         var left = PresenceAnnouncements(node: first)
