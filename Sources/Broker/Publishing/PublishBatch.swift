@@ -18,7 +18,7 @@ package struct PublishBatch {
         var refusal: Refusal?
         /// The size of the message in bytes, if it must wait for a row deletion in its table; otherwise 0. These bytes
         /// count towards the connection's limit on pending data.
-        var heldBytes = 0
+        package var heldBytes = 0
 
         package init(
             connection: ConnectionID, reference: RequestReference, topic: TopicName, acknowledgement: Acknowledgement,

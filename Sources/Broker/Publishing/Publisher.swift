@@ -44,7 +44,6 @@ final class Publisher {
                 (key, payload, row) = (message.key, message.payload, draft)
             } catch { refusal = error }
         }
-        if refusal == nil, row != nil, rowDeletions.isFull(publish.topic) { refusal = .rateLimited }
         var level = publish.acknowledgement
         if publish.acceptsMemoryTopic, level.waits, definition?.durability == .memory { level = .accepted }
         var entry = PublishBatch.Entry(
@@ -63,12 +62,14 @@ final class Publisher {
         if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
             draft.governingTopics = ScheduleReport.audience(of: payload)?.topics ?? []
         }
-        entry.refusal = retained.retain(draft)
+        let heldBytes = row == nil ? 0 : draft.size + reference.pendingBytes
+        let hasRoom = row == nil || rowDeletions.hasRoom(for: draft, heldBytes: heldBytes)
+        entry.refusal = hasRoom ? retained.retain(draft) : .rateLimited
         guard entry.refusal == nil else { return batch.entries.append(entry) }
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
         if waitsForRow || level.waits { context.sessions[sessionIndex].deferReply() }
         if waitsForRow {
-            entry.heldBytes = draft.size + reference.pendingBytes
+            entry.heldBytes = heldBytes
             context.sessions[sessionIndex].hold(bytes: entry.heldBytes)
             rowDeletions.append(draft, entry)
             batch.removals.insert(publish.topic)

@@ -10,6 +10,9 @@ package struct RowDeletions {
     private static let byteLimit = 64 << 20
     /// The approximate memory of a delayed publish without its payload.
     private static let overhead = 512
+    /// A deletion of up to this many bytes is accepted even above `byteLimit`, if nothing else waits for its table. So
+    /// a client that fills the limit cannot stop all deletions of other users.
+    private static let smallBytes = 1_024
     /// The maximum of `rowCount`. With the default message size limit, these rows take at most 64 MiB.
     private static let rowLimit = 64
 
@@ -29,8 +32,13 @@ package struct RowDeletions {
     /// Whether any writes to this table are waiting for a row to be deleted. New writes must then wait too.
     package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
 
-    /// Whether a table accepts no more publishes for now.
-    package func isFull(_ table: TopicName) -> Bool { byteCount >= Self.byteLimit || queues[table]?.isFull == true }
+    /// Whether a write to a table can be accepted now. A write that does not have to wait is always accepted.
+    ///
+    /// - Parameter heldBytes: the memory that the write uses if it waits.
+    package func hasRoom(for draft: Draft, heldBytes: Int) -> Bool {
+        if let queue = queues[draft.topic] { return !queue.isFull && byteCount < Self.byteLimit }
+        return !draft.endsRow || heldBytes <= Self.smallBytes || byteCount < Self.byteLimit
+    }
 
     package mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
         queues[entry.topic, default: RowDeletionQueue()].append(draft, entry)

@@ -37,7 +37,7 @@ struct RowDeletionsTests {
     func tableEnded() {
         var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
         for index in 0..<1_024 { append(.delete, "\(index)", to: &deletions) }
-        #expect(deletions.isFull(table))
+        #expect(!deletions.hasRoom(for: write([0x31], to: table), heldBytes: 100))
         deletions.tableEnded(table, &sessions, &turn)
         #expect(turn.effects.count == 1_024 && !deletions.isBlocking(table))
     }
@@ -86,15 +86,57 @@ struct RowDeletionsTests {
         #expect(startReads(of: table, in: &deletions, &turn).map { $0.table } == Array(repeating: other, count: 64))
     }
 
-    @Test("are limited for all tables together")
-    func totalLimit() {
-        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
-        for name in (0..<128).map({ topic("table\($0)") }) {
-            #expect(!deletions.isFull(table))
-            for _ in 0..<1_024 { append(.delete, "a", to: &deletions, in: name) }
+    /// Queues a deletion and eight writes of 1 MiB for each of eight tables. Returns these tables.
+    private func fill(_ deletions: inout RowDeletions) -> [TopicName] {
+        let names = (0..<8).map { topic("full\($0)") }
+        let payload = [UInt8](repeating: 0x31, count: 1 << 20)
+        for name in names {
+            append(.delete, "a", to: &deletions, in: name)
+            for _ in 0..<8 {
+                var entry = PublishBatch.Entry(
+                    connection: .number(1), reference: .named("b"), topic: name, acknowledgement: .accepted)
+                entry.heldBytes = payload.count
+                deletions.append(write(payload, to: name), entry)
+            }
         }
-        #expect(deletions.isFull(table))
-        deletions.tableEnded(topic("table0"), &sessions, &turn)
-        #expect(!deletions.isFull(table))
+        return names
+    }
+
+    private func write(_ payload: [UInt8], to name: TopicName) -> Draft {
+        let event: RowEvent = payload == Message.null ? .delete : .update
+        return Draft(
+            topic: name, event: event.rawValue, key: "b", publisher: "alice", source: "s1", messageID: nil,
+            timeToLive: nil, payload: payload, row: RowDraft(readers: .kept, rights: .all, writer: nil))
+    }
+
+    @Test("accept writes that need not wait, and one small deletion for each table, even at their shared limit")
+    func otherTables() {
+        var deletions = RowDeletions(readBytes: 1_000)
+        _ = fill(&deletions)
+        let deletion = write(Message.null, to: table)
+        #expect(deletions.hasRoom(for: write([0x31], to: table), heldBytes: 1 << 20))
+        #expect(deletions.hasRoom(for: deletion, heldBytes: 1_024))
+        #expect(!deletions.hasRoom(for: deletion, heldBytes: 1_025))
+        append(.delete, "a", to: &deletions)
+        #expect(!deletions.hasRoom(for: deletion, heldBytes: 100))
+    }
+
+    @Test("are limited for all tables together, until a row is read or a table ends", arguments: [false, true])
+    func totalLimit(tableEnds: Bool) throws {
+        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
+        let update = write([0x31], to: table)
+        append(.delete, "a", to: &deletions)
+        #expect(deletions.hasRoom(for: update, heldBytes: 100))
+        let full = fill(&deletions)[0]
+        #expect(!deletions.hasRoom(for: update, heldBytes: 100))
+        if tableEnds {
+            deletions.tableEnded(full, &sessions, &turn)
+        } else {
+            deletions.readRows(of: full, through: 0, Topics(), &turn)
+            let id = try #require(turn.effects.compactMap { if case .read(let id, _) = $0 { id } else { nil } }.first)
+            let batch = deletions.rowRead(id, .success(TopicPage()), of: full, &sessions)
+            #expect(batch.drafts.count == 9)
+        }
+        #expect(deletions.hasRoom(for: update, heldBytes: 100))
     }
 }
