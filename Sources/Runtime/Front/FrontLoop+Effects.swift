@@ -60,7 +60,7 @@ extension FrontLoop {
 
     private func sendPeerMessage(_ message: PeerMessage, to node: NodeID, loop: Int) {
         if case .reply(_, let payload, _, _) = message { queuedReplies.add(payload) }
-        guard node == ledger.origin.node || outgoingPayloads.admit(message) else {
+        guard node == ledger.origin.node || outgoingPayloads.admit(message, to: node) else {
             return port.run { $0.returnUndelivered(message) }
         }
         services.send(message, to: node, loop: loop, from: index)
