@@ -5,10 +5,11 @@ import Testing
 
 @Suite("The messages that an event loop sends to other nodes")
 struct OutgoingPayloadsTests {
-    private let (busy, idle) = (NodeID(rawValue: 2), NodeID(rawValue: 3))
+    private let busy = NodeID(rawValue: 2)
+    private let idle = NodeID(rawValue: 3)
 
     private func request(bytes: Int) throws -> PeerMessage {
-        let origin = Origin(node: NodeID(rawValue: 1), incarnation: 1)
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
         return .request(
             RoutedRequest(
                 id: RequestID(origin: origin, loop: 0, number: 1), connection: ConnectionID(index: 0, generation: 0),
