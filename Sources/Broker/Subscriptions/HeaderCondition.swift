@@ -23,14 +23,17 @@ package indirect enum HeaderCondition: Hashable, Sendable {
     private static let valueLimit = 1_024
 
     package func matches(_ message: Message) -> Bool {
+        var headers = HeaderLookup(message)
+        return matches(&headers)
+    }
+
+    func matches(_ headers: inout HeaderLookup) -> Bool {
         switch self {
-        case .all(let conditions): return conditions.allSatisfy { $0.matches(message) }
-        case .any(let conditions): return conditions.contains { $0.matches(message) }
-        case .not(let condition): return !condition.matches(message)
+        case .all(let conditions): return conditions.allSatisfy { $0.matches(&headers) }
+        case .any(let conditions): return conditions.contains { $0.matches(&headers) }
+        case .not(let condition): return !condition.matches(&headers)
         case .header(let name, let test):
-            guard let value = message.headers.first(where: { $0.isNamed(name) && !$0.isReserved })?.value else {
-                return false
-            }
+            guard let value = headers.value(of: name) else { return false }
             guard value.count <= Self.valueLimit else { return test == .exists }
             return switch test {
             case .exists: true

@@ -120,9 +120,9 @@ package struct Selector: Hashable {
     }
 
     /// Whether a message meets the conditions on its event and its headers.
-    fileprivate func acceptsEventAndHeaders(of message: Message) -> Bool {
+    fileprivate func acceptsEventAndHeaders(of message: Message, _ lookup: inout HeaderLookup) -> Bool {
         if let events, events.index(forKey: message.eventHash) == nil { return false }
-        return headers.allSatisfy { $0.matches(message) }
+        return headers.allSatisfy { $0.matches(&lookup) }
     }
 
     package func hash(into hasher: inout Hasher) { hasher.combine(identity) }
@@ -197,12 +197,14 @@ package struct SelectedMessage {
     private(set) var checkedSelectorCount = 0
     /// The estimated work of all calls of ``passes(_:)``, counted in deliveries.
     private(set) var checkingCost = 0
+    private var headers: HeaderLookup
     private var content: JSONMembers?
     private var isScanned = false
     private var results: [Selector.Fingerprint: Bool] = [:]
 
     package init(_ message: Message) {
         self.message = message
+        headers = HeaderLookup(message)
     }
 
     /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
@@ -210,7 +212,7 @@ package struct SelectedMessage {
         guard let selectors else { return true }
         checkedSelectorCount += selectors.count
         checkingCost += selectors.checkingCost
-        return selectors.contains { $0.acceptsEventAndHeaders(of: message) && hasFields(of: $0) }
+        return selectors.contains { $0.acceptsEventAndHeaders(of: message, &headers) && hasFields(of: $0) }
     }
 
     /// Drops the cached results of ``passes(_:)``, but keeps the parsed payload.

@@ -33,6 +33,39 @@ struct SelectedMessageTests {
         #expect(results == [true, false])
     }
 
+    private func makeSelected(headers: [(name: String, value: String)]) -> SelectedMessage {
+        let list = headers.map { MessageHeader(name: $0.name, value: Array($0.value.utf8)) }
+        return SelectedMessage(
+            Message(
+                topic: topic("news"), generation: 1, offset: 1, event: "update", key: nil, publisher: "", source: "",
+                messageID: nil, expiry: nil, payload: [49],
+                metadata: MessageMetadata(contentType: .json, headers: list)))
+    }
+
+    @Test("shows the same headers to its first and its last subscriber")
+    func headers() throws {
+        var selected = makeSelected(headers: [("a", "1"), ("a", "2"), (":hidden", "1"), ("\u{E9}", "1")])
+        let selectors = try ["a", ":hidden", "\u{E9}", "e\u{301}", "b"].map {
+            try Broker.Selector([.headers(.header($0, .isOneOf([[49]])))], limit: 1_000)
+        }
+        for _ in 0..<100 {
+            let results = selectors.map { selected.passes([$0]) }
+            #expect(results == [true, false, true, false, false])
+        }
+    }
+
+    @Test("does not search all headers for each subscriber")
+    func costOfHeaders() throws {
+        let selectors = [try Broker.Selector([.headers(.header("tag-999", .exists))], limit: 1_000)]
+        let costs = [4, 256].map { (count: Int) -> Int? in
+            var message = makeSelected(headers: (0..<count).map { (name: "tag-\(100 + $0)", value: "") })
+            for _ in 0..<100 { _ = message.passes(selectors) }
+            return InstructionCount.ofSecondRun { _ = message.passes(selectors) }
+        }
+        guard let few = costs[0], let many = costs[1] else { return }
+        #expect(many < 5 * few)
+    }
+
     @Test("has selectors that are equal only if all their conditions are")
     func equality() throws {
         let conditions: [[Command.Condition]] = [
