@@ -33,6 +33,49 @@ extension GroupTests {
         for number in 1...15 { #expect(make(bench, "mine \(number)", alice) == "subscribed work {}") }
     }
 
+    @Test("without acknowledgements are limited for each user and topic")
+    func joinedLimit() {
+        let bench = bench { $0.groups.joinedPerTopic = 2 }
+        bench.create("work")
+        bench.create("other")
+        func joins(_ group: String, of name: String = "work", _ client: ConnectionID) -> Bool {
+            _ = bench.lines(client)
+            bench.send(.follow(name, group: Command.GroupOptions(name: group, acknowledges: false)), from: client)
+            bench.settle()
+            return bench.lines(client).contains { $0.hasPrefix("subscribed") }
+        }
+        let clients = (0..<4).map { (index: UInt32) in bench.open(index, stranger("mallory")) }
+        #expect(joins("a", clients[0]) && joins("b", clients[1]) && joins("b", clients[2]))
+        #expect(!joins("c", clients[3]))
+        #expect(joins("c", of: "other", clients[3]))
+        #expect(joins("d", bench.open(4, stranger("bob"))))
+        // A group counts until the user's last member has left it.
+        bench.close(clients[1])
+        #expect(!joins("c", clients[3]))
+        #expect(joins("a", clients[2]))
+        #expect(joins("c", clients[3]))
+        bench.close(clients[3])
+        bench.settle()
+        #expect(joins("e", clients[2]))
+    }
+
+    @Test(
+        "without acknowledgements are limited even if all members subscribe at once",
+        arguments: [TopicDefinition.Durability.disk, .memory])
+    func joinedAtOnce(durability: TopicDefinition.Durability) {
+        let bench = bench { $0.groups.joinedPerTopic = 2 }
+        bench.create("work", durability: durability)
+        let clients = (0..<5).map { (index: UInt32) in bench.open(index, stranger("mallory")) }
+        for (number, client) in clients.enumerated() {
+            let group = Command.GroupOptions(name: "g\(number)", acknowledges: false)
+            bench.send(.follow("work", group: group), from: client)
+        }
+        bench.settle()
+        let lines = clients.flatMap { bench.lines($0) }
+        #expect(lines.count { $0.hasPrefix("subscribed") } == 2)
+        #expect(lines.count { $0.hasPrefix("refused CONNECTION_LIMIT") } == 3)
+    }
+
     @Test("that never got past a message are forgotten an hour after their last member, and others are not")
     func forgetting() {
         let bench = bench { $0.groups.perTopic = 4 }

@@ -54,7 +54,7 @@ package enum Refusal: Error, Equatable, Sendable {
     case groupLimit(TopicName?, own: Int, all: Int)
     /// The user is in too many consumer groups. The first value is the limit. If `isPerTopic` is false, the limit
     /// applies to all of the user's groups. If it is true, the limit applies to groups with overlapping filters, such
-    /// as `a/b` and `a/#`.
+    /// as `a/b` and `a/#`. Also used if the user is in too many of a topic's queue groups without acknowledgements.
     case consumerGroupLimit(Int, isPerTopic: Bool)
     /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)

@@ -11,6 +11,7 @@ package struct GroupMemberships {
     private var clients: [ConnectionID: Client] = [:]
     /// The number of memberships that this loop has announced.
     private(set) var counts = AnnouncementCounts<ConnectionID>()
+    private var joined = JoinedGroups()
 
     private struct Client {
         var groups: [TopicName: Membership] = [:]
@@ -24,6 +25,8 @@ package struct GroupMemberships {
 
     private struct Membership {
         let key: GroupKey
+        /// The user who joined. The connection may have logged in as another user since then.
+        let user: String
         var announcement: [UInt8]
         /// The longest acknowledgement timeout that the member has asked for.
         var ackTimeout: Duration
@@ -54,6 +57,12 @@ package struct GroupMemberships {
         return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
+    /// Returns a refusal if the user is already in too many of the topic's groups without acknowledgements.
+    func limitRefusal(of key: GroupKey, to user: String) -> Refusal? {
+        let limit = settings.groups.joinedPerTopic
+        return joined.hasRoom(for: key, user: user, limit: limit) ? nil : .consumerGroupLimit(limit, isPerTopic: true)
+    }
+
     /// Announces a connection as a group member. The connection receives no messages until its subscription is active.
     package mutating func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
         let (connection, topic) = (participant.connection, key.topic)
@@ -71,7 +80,9 @@ package struct GroupMemberships {
             // messages from that group. Stop tracking them, because the old group redelivers them to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
             clients[existing: connection].groups[topic] = Membership(
-                key: key, announcement: announcement, ackTimeout: ackTimeout)
+                key: key, user: participant.user, announcement: announcement, ackTimeout: ackTimeout)
+            if let before { joined.removeMember(of: before.key, user: before.user) }
+            joined.addMember(of: key, user: participant.user)
         }
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: announcement)
         turn.emit(.announce([.set(PresenceKey(.groupMember, in: topic, connection: participant.session), entry)]))
@@ -88,7 +99,8 @@ package struct GroupMemberships {
 
     /// Removes a connection from its group in a topic. Messages that it has not acknowledged go to other members.
     package mutating func leave(_ topic: TopicName, _ participant: Participant, _ turn: inout Turn) {
-        guard !clients.isEmpty, clients[participant.connection]?.groups[topic] != nil else { return }
+        guard !clients.isEmpty, let membership = clients[participant.connection]?.groups[topic] else { return }
+        joined.removeMember(of: membership.key, user: membership.user)
         counts.remove(from: participant.connection)
         edit(participant.connection) { client in
             client.groups[topic] = nil

@@ -64,7 +64,9 @@ final class QueueGroupHandler {
         if options.acknowledges, let refusal = limitRefusal(of: GroupKey(name, options), in: topic, sessionIndex) {
             return refusal
         }
-        let announced = context.announcedCount(for: context.sessions[sessionIndex].principal.user)
+        let user = context.sessions[sessionIndex].principal.user
+        if let refusal = groupMembers.memberships.limitRefusal(of: GroupKey(name, options), to: user) { return refusal }
+        let announced = context.announcedCount(for: user)
         return groupMembers.refusal(name, context.sessions[sessionIndex].connection, announced: announced)
     }
 

@@ -206,6 +206,9 @@ package struct ShardSettings: Sendable {
         /// The limit on the number of acknowledged queue groups (those whose members acknowledge messages) in one
         /// topic; default 100. A user without the right to manage the topic can create at most half that number.
         package var perTopic = 100
+        /// The maximum number of one topic's queue groups without acknowledgements that one user can be in, on one
+        /// event loop; default 128. Each group needs memory for each message that waits for its members.
+        package var joinedPerTopic = 128
         /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256.
         /// Further messages remain in the log.
         package var waiting = 256

@@ -171,6 +171,12 @@ final class SubscriptionHandler {
             preconditionFailure("only a topic has responders and groups")
         }
         let participant = context.sessions[sessionIndex].participant
+        // The user may have joined other groups while the subscription waited.
+        if let group = task.group,
+            let refusal = groupMembers.memberships.limitRefusal(of: GroupKey(name, group), to: participant.user)
+        {
+            return subscriptionLifecycle.abandon(id, refusal, &turn)
+        }
         // The topic may have been deleted or changed while the subscription waited.
         if task.responds, subscriptionLifecycle.mayRespond(sessionIndex, in: name),
             let generation = context.topics[name]?.definition.generation
