@@ -84,6 +84,38 @@ struct CombiningMarkTests {
             settings: TopicSettings(permission: PermissionMask(rawValue: 0)!))
         #expect(definition.hasOwner("ren\u{E9}") && definition.hasGroup("ren\u{E9}"))
         #expect(!definition.hasOwner("rene") && !definition.hasGroup("rene"))
+        let copy = TopicDefinition(definition, permission: .ownerOnly)
+        #expect(copy.hasOwner("ren\u{E9}") && copy.hasGroup("ren\u{E9}"))
+        #expect(copy.settings.permission == .ownerOnly)
+    }
+
+    @Test("is stored in normalization form C as the owner of a new topic")
+    func storedOwner() throws {
+        let bench = Bench()
+        let admin = bench.open(0, Principal(user: "root", roles: ["admin"]))
+        bench.send(.createTopic(.init(name: topic("t"), owner: "rene\u{301}")), from: admin)
+        let owner = try #require(bench.ledger.registry.topic(topic("t"))).owner
+        #expect(Array(owner.utf8) == Array("ren\u{E9}".utf8))
+    }
+
+    @Test("is refused as an owner if it is longer than a token", arguments: ["admin", "user"])
+    func longOwner(role: String) {
+        let bench = Bench()
+        let client = bench.open(0, Principal(user: "ann", roles: [role]))
+        _ = bench.lines(client)
+        let owner = "x" + String(repeating: "\u{301}", count: 8_192)
+        bench.send(.createTopic(.init(name: topic("t"), owner: owner)), from: client)
+        #expect(bench.lines(client).first?.hasSuffix("has 16385 bytes; the limit is 16384") == true)
+        #expect(bench.ledger.registry.topic(topic("t")) == nil)
+    }
+
+    @Test("is accepted as an owner if it is as long as a token")
+    func longestOwner() {
+        let bench = Bench()
+        let admin = bench.open(0, Principal(user: "root", roles: ["admin"]))
+        let owner = String(repeating: "x\u{301}y", count: 4_096)
+        bench.send(.createTopic(.init(name: topic("t"), owner: owner)), from: admin)
+        #expect(bench.ledger.registry.topic(topic("t"))?.owner.utf8.count == 16_384)
     }
 }
 

@@ -4,7 +4,7 @@ import Model
 /// The filter conditions of one subscription. A message must meet all of them.
 package struct Selector: Hashable {
     /// The accepted events; nil accepts all.
-    private let events: Events?
+    fileprivate let events: Events?
     fileprivate let fields: [Field]
     private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
@@ -119,10 +119,9 @@ package struct Selector: Hashable {
         return ((names.map { [$0] } ?? []) + members + tags).joined(separator: " and ")
     }
 
-    /// Whether a message meets the conditions on its event and its headers.
-    fileprivate func acceptsEventAndHeaders(of message: Message, _ lookup: inout HeaderLookup) -> Bool {
-        if let events, events.index(forKey: message.eventHash) == nil { return false }
-        return headers.allSatisfy { $0.matches(&lookup) }
+    /// Whether a message's headers meet the conditions on headers.
+    fileprivate func acceptsHeaders(_ lookup: inout HeaderLookup) -> Bool {
+        headers.allSatisfy { $0.matches(&lookup) }
     }
 
     package func hash(into hasher: inout Hasher) { hasher.combine(identity) }
@@ -200,6 +199,8 @@ package struct SelectedMessage {
     private var headers: HeaderLookup
     private var content: JSONMembers?
     private var isScanned = false
+    /// The hash of the event's name; nil until a selector needs it.
+    private var eventHash: NameHash?
     private var results: [Selector.Fingerprint: Bool] = [:]
 
     package init(_ message: Message) {
@@ -212,11 +213,18 @@ package struct SelectedMessage {
         guard let selectors else { return true }
         checkedSelectorCount += selectors.count
         checkingCost += selectors.checkingCost
-        return selectors.contains { $0.acceptsEventAndHeaders(of: message, &headers) && hasFields(of: $0) }
+        return selectors.contains { hasEvent(of: $0) && $0.acceptsHeaders(&headers) && hasFields(of: $0) }
     }
 
     /// Drops the cached results of ``passes(_:)``, but keeps the parsed payload.
     mutating func forgetResults() { if !results.isEmpty { results = [:] } }
+
+    private mutating func hasEvent(of selector: Selector) -> Bool {
+        guard let events = selector.events else { return true }
+        let hash = eventHash ?? NameHash(of: message.event)
+        eventHash = hash
+        return events.index(forKey: hash) != nil
+    }
 
     private mutating func hasFields(of selector: Selector) -> Bool {
         guard let fingerprint = selector.fingerprint else { return selector.fields.allSatisfy { has($0) } }

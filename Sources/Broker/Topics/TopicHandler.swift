@@ -11,6 +11,10 @@ final class TopicHandler {
     private let reads: ReadScheduler
     private let retained: RetainedHandler
 
+    /// The maximum length of a new topic's `owner` in bytes. Every user's name fits, because the name comes from a
+    /// token, and a whole token has at most this length.
+    private static let ownerLimit = 16_384
+
     init(
         context: ShardContext, authorizer: Authorizer, acknowledger: Acknowledger, reads: ReadScheduler,
         retained: RetainedHandler
@@ -27,6 +31,11 @@ final class TopicHandler {
     ) {
         if create.replacesTopic { return replaceTopic(create.name, reference, sessionIndex, &turn) }
         let session = context.sessions[sessionIndex]
+        // Check the length first, because normalizing a long name is slow.
+        if let length = create.owner?.utf8.count, length > Self.ownerLimit {
+            let refusal = Refusal.invalidMessage("\"owner\" has \(length) bytes; the limit is \(Self.ownerLimit)")
+            return turn.refuse(refusal, session.connection, reference)
+        }
         let rule = context.access.rule(for: create.name)
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         let reservation = context.access.reservation(of: create.name, for: session.principal)

@@ -197,9 +197,6 @@ package struct Topics {
         let own = state.definition
         guard let name = state.name.deadLetterSource else { return own }
         if let source = self[name]?.definition, own.keepsDeadLetters(of: source) { return source }
-        return TopicDefinition(
-            name: own.name, generation: own.generation, kind: own.kind, durability: own.durability, owner: own.owner,
-            groups: own.groups, created: own.created, creator: own.creator,
-            settings: TopicSettings(retention: own.settings.retention, permission: .ownerOnly))
+        return TopicDefinition(own, permission: .ownerOnly)
     }
 }

@@ -1,5 +1,3 @@
-import Synchronization
-
 /// A replicated record, exactly as its origin node wrote it. Immutable, so that threads can share it.
 package final class Record: Sendable {
     package let origin: Origin
@@ -94,8 +92,6 @@ package final class Message: Sendable, Equatable {
     /// For a message that deletes a table row: the row's last value, if known. The value is sent to peers. It is never
     /// written to the log, because deleted data would then stay on disk for a long time.
     package let formerPayload: [UInt8]?
-    /// The value of ``eventHash``; 0 until it is known.
-    private let knownEventHash = Atomic<Int>(0)
 
     package init(
         topic: TopicName, generation: UInt32, offset: UInt64, event: String, key: String?, publisher: String,
@@ -130,15 +126,6 @@ package final class Message: Sendable, Equatable {
     /// Whether the session with this id must not receive the message. The ids of sessions are ASCII, so it is enough to
     /// compare bytes.
     package func excludes(session: String) -> Bool { excludedSession?.hasSameBytes(as: session) == true }
-
-    /// The hash of the event's name. It is computed only once, because the filters of many subscribers may need it.
-    package var eventHash: NameHash {
-        let known = knownEventHash.load(ordering: .relaxed)
-        guard known == 0 else { return NameHash(value: known) }
-        let hash = NameHash(of: event)
-        knownEventHash.store(hash.value, ordering: .relaxed)
-        return hash
-    }
 
     /// The size of the payload and the headers in bytes. Size limits and retention use this number.
     package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }

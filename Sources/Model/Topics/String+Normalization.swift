@@ -59,15 +59,12 @@ extension String {
 ///
 /// A client cannot find two different names with the same number, because it is a 64-bit hash with a random key.
 package struct NameHash: Hashable, Sendable {
-    /// Never 0, so that a cache can use 0 for "not computed yet".
-    let value: Int
-
-    init(value: Int) { self.value = value }
+    private let value: Int
 
     package init(of name: String) {
         var (composed, hasher) = (name.composed, Hasher())
         composed.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
-        value = hasher.finalize() | 1
+        value = hasher.finalize()
     }
 }
 

@@ -53,6 +53,21 @@ package final class TopicDefinition: Equatable, Sendable {
         retention = settings.retention == .unlimited ? nil : Boxed(settings.retention)
     }
 
+    /// Copies a definition and replaces its permission mask. This is fast, because it does not normalize any names.
+    package init(_ other: TopicDefinition, permission: PermissionMask) {
+        name = other.name
+        generation = other.generation
+        kind = other.kind
+        durability = other.durability
+        owner = other.owner
+        groups = other.groups
+        hasComposedNames = other.hasComposedNames
+        created = other.created
+        creator = other.creator
+        self.permission = permission
+        retention = other.retention
+    }
+
     /// Whether the user from a token has the name of the topic's owner.
     package func hasOwner(_ user: String) -> Bool { isSameName(owner, user) }
 
