@@ -6,7 +6,8 @@ import Synchronization
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class PayloadBudget: Sendable {
     /// Payloads of at most this many bytes are always admitted, so that a flood of large messages does not block small
-    /// ones. The number of small messages is limited elsewhere, by `RequestBacklog` and ``WaitingInputs``.
+    /// ones. `RequestBacklog` limits the number of requests and replies. Small group messages and reports of
+    /// acknowledgement timeouts have no limit while they wait for a blocked loop.
     private static let freeBytes = 1_024
 
     package enum Outcome: Sendable {

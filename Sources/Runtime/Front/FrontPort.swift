@@ -100,8 +100,8 @@ package struct FrontPort: Sendable {
     /// (``PayloadBudget``).
     package func deliver(_ peerMessage: PeerMessage) {
         switch requests.admit(peerMessage) {
-        case .counted: enqueue(peerMessage, countedIn: requests)
-        case .exempt: enqueue(peerMessage, countedIn: nil)
+        case .counted(let kind): enqueue(peerMessage, countedAs: kind)
+        case .exempt: enqueue(peerMessage, countedAs: nil)
         case .dropped: break
         case .replaced(let failure):
             run { [requests] loop in
@@ -111,18 +111,18 @@ package struct FrontPort: Sendable {
         }
     }
 
-    private func enqueue(_ peerMessage: PeerMessage, countedIn backlog: RequestBacklog?) {
+    private func enqueue(_ peerMessage: PeerMessage, countedAs kind: RequestBacklog.Kind?) {
         switch payloads.admit(peerMessage) {
         case .admitted(.instruction(let instruction), let reserved):
             runBeforeNewRecords { loop, _ in loop.deliver(.instruction(instruction), reserved: reserved) }
         case .admitted(let message, let reserved):
-            run { loop in
-                backlog?.release()
+            run { [requests] loop in
+                if let kind { requests.release(kind) }
                 loop.deliver(message, reserved: reserved)
             }
         case .declined(let answer, let node, let sender):
-            run { loop in
-                backlog?.release()
+            run { [requests] loop in
+                if let kind { requests.release(kind) }
                 loop.services.send(answer, to: node, loop: sender, from: loop.index)
             }
         }

@@ -9,6 +9,9 @@ import Synchronization
 /// - A dropped cancellation leaves the responder working until the request times out.
 /// - A dropped reply ends its request with an error, so that the requester never gets an answer with a missing part.
 ///
+/// One request can have any number of reply parts. These parts have their own limit, so that they cannot crowd out
+/// requests or answers that have only one part.
+///
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class RequestBacklog: Sendable {
     /// One responder's answer to one request.
@@ -18,15 +21,24 @@ package final class RequestBacklog: Sendable {
     }
 
     private let limit: Int
-    private let count = Atomic(0)
+    private let partCount = Atomic(0)
+    private let otherCount = Atomic(0)
     /// The answers for which an error is queued. The loop's own pending requests limit their number.
     private let failedAnswers = Mutex<Set<Answer>>([])
 
     package init(limit: Int = 65_536) { self.limit = limit }
 
+    /// The messages that share a limit.
+    package enum Kind: Sendable {
+        /// A reply that is not the last part of its answer.
+        case part
+        /// A request, a cancellation, or the reply or error that ends an answer.
+        case other
+    }
+
     package enum Outcome: Sendable {
-        /// Queue the message. The loop must call ``RequestBacklog/release()`` when it takes the message.
-        case counted
+        /// Queue the message. The loop must call ``RequestBacklog/release(_:)`` when it takes the message.
+        case counted(as: Kind)
         /// Queue the message. The limit does not apply to its kind.
         case exempt
         case dropped
@@ -36,25 +48,34 @@ package final class RequestBacklog: Sendable {
 
     package func admit(_ message: PeerMessage) -> Outcome {
         switch message {
-        case .request, .withdrawn: return reserve() ? .counted : .dropped
+        case .request, .withdrawn: return reserve(.other) ? .counted(as: .other) : .dropped
         case .reply(let id, _, _, let session), .failed(let id, _, let session):
-            if reserve() { return .counted }
+            let kind: Kind = if case .reply(_, _, false, _) = message { .part } else { .other }
+            if reserve(kind) { return .counted(as: kind) }
             let isFirst = failedAnswers.withLock { $0.insert(Answer(request: id, responder: session)).inserted }
             return isFirst ? .replaced(by: .droppedReply(to: id, from: session)) : .dropped
         default: return .exempt
         }
     }
 
-    package func release() { count.subtract(1, ordering: .relaxed) }
+    package func release(_ kind: Kind) { _ = add(-1, to: kind) }
 
     package func release(failure: PeerMessage) {
         guard case .failed(let id, _, let session) = failure else { return }
         failedAnswers.withLock { _ = $0.remove(Answer(request: id, responder: session)) }
     }
 
-    private func reserve() -> Bool {
-        if count.add(1, ordering: .relaxed).oldValue < limit { return true }
-        release()
+    private func reserve(_ kind: Kind) -> Bool {
+        if add(1, to: kind) <= limit { return true }
+        release(kind)
         return false
+    }
+
+    /// Changes the count of one kind, and returns the new count.
+    private func add(_ change: Int, to kind: Kind) -> Int {
+        switch kind {
+        case .part: partCount.add(change, ordering: .relaxed).newValue
+        case .other: otherCount.add(change, ordering: .relaxed).newValue
+        }
     }
 }

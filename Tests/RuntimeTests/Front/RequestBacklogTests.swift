@@ -25,8 +25,18 @@ struct RequestBacklogTests {
         let cancellation = PeerMessage.withdrawn(id, from: ConnectionID(index: 1, generation: 1), session: "s")
         #expect([cancellation, cancellation, cancellation].map(outcome) == ["counted", "counted", "dropped"])
         #expect(outcome(.unanswered(id, .busy, from: "s")) == "exempt")
-        backlog.release()
+        backlog.release(.other)
         #expect([cancellation, cancellation].map(outcome) == ["counted", "dropped"])
+    }
+
+    @Test("are not crowded out by the parts of a long answer")
+    func longAnswer() {
+        #expect(["a", "a", "a"].map(reply(from:)).map(outcome) == ["counted", "counted", "failed a"])
+        let last = PeerMessage.reply(id, payload: [49], isLast: true, from: "b")
+        let cancellation = PeerMessage.withdrawn(id, from: ConnectionID(index: 1, generation: 1), session: "s")
+        #expect([last, .failed(id, "no", from: "c"), cancellation].map(outcome) == ["counted", "counted", "dropped"])
+        backlog.release(.part)
+        #expect([cancellation, reply(from: "d")].map(outcome) == ["dropped", "counted"])
     }
 
     @Test("include one error for each answer that has lost a part")
