@@ -124,6 +124,20 @@ struct GroupDispatcher {
         count(work, 1)
     }
 
+    /// Enqueues a message that did not reach its member. If no member has seen it yet, it goes ahead of the later
+    /// messages of its partition, because first deliveries must stay in order.
+    mutating func putBackDeclined(_ work: Work) {
+        guard work.attempts == 0, !work.isHandedOver else { return putBack(work) }
+        var place = again.endIndex
+        for index in again.indices.reversed() where again[index].partition == work.partition {
+            guard again[index].attempts == 0 else { continue }
+            guard again[index].offset > work.offset else { break }
+            place = index
+        }
+        again.insert(work, at: place)
+        count(work, 1)
+    }
+
     /// Puts a message back at the front of the queue, because no member had room for it.
     mutating func requeue(_ work: Work) {
         again.prepend(work)

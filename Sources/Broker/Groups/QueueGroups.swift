@@ -415,7 +415,7 @@ package struct QueueGroups {
         guard let (key, given) = revoke(id, from: session, &turn) else { return }
         var work = given
         work.attempts -= 1
-        dispatchers[existing: key].putBack(work)
+        dispatchers[existing: key].putBackDeclined(work)
         dispatchers[existing: key].pause(session, until: turn.now.monotonic + settings.groups.pause)
         dispatch(key, &topics, &turn)
     }

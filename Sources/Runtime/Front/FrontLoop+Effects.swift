@@ -61,7 +61,7 @@ extension FrontLoop {
     private func sendPeerMessage(_ message: PeerMessage, to node: NodeID, loop: Int) {
         if case .reply(_, let payload, _, _) = message { queuedReplies.add(payload) }
         guard node == ledger.origin.node || outgoingPayloads.admit(message, to: node) else {
-            return port.run { $0.returnUndelivered(message) }
+            return port.run { $0.returnUndelivered(message, refusedFor: node) }
         }
         services.send(message, to: node, loop: loop, from: index)
         confirmOutgoingPayloads()

@@ -651,8 +651,12 @@ package final class FrontLoop {
         }
     }
 
-    func returnUndelivered(_ peerMessage: PeerMessage) {
+    /// Gives a message that could not be sent back to the broker.
+    ///
+    /// - Parameter node: the message's destination if ``OutgoingPayloads`` has refused the message; otherwise nil.
+    func returnUndelivered(_ peerMessage: PeerMessage, refusedFor node: NodeID? = nil) {
         afterTopicChanges(bytes: peerMessage.payloadCount) { [self] in
+            if let node { outgoingPayloads.noteReturn(of: peerMessage, refusedFor: node) }
             shard.lost(peerMessage, at: settings.clock(), into: &effects)
             executeEffects()
         }

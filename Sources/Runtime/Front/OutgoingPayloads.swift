@@ -7,19 +7,45 @@ import Model
 /// to the send queue of the other node, which has its own limit, or returns it to the loop. Until then, the copy counts
 /// here. Without this limit, a message for a thousand queue groups would be copied a thousand times at once.
 ///
-/// Each node has one limit for small messages and one for large messages. So a burst of large messages holds up neither
-/// small messages nor messages for other nodes.
+/// Each node has one limit for small requests and one for all other messages. So a burst of large messages for one node
+/// holds up neither small requests nor messages for other nodes. All nodes together have a limit too.
+///
+/// Group messages must stay in order, so small and large ones share a limit. After one is refused, later ones for the
+/// same member are refused too, until the loop has given them all back to their group.
 package struct OutgoingPayloads {
     /// The messages that share a limit.
     private struct Lane: Hashable {
         let node: NodeID
-        let isSmall: Bool
+        let isForSmallRequests: Bool
 
         /// The limit for large messages is more than the send queue of one node holds.
-        var byteLimit: Int { isSmall ? 16 << 20 : 32 << 20 }
+        var byteLimit: Int { isForSmallRequests ? 16 << 20 : 32 << 20 }
+
+        /// The lane is also full when all lanes together hold this many bytes. Small requests have a reserve of 16 MiB.
+        var totalByteLimit: Int { isForSmallRequests ? 80 << 20 : 64 << 20 }
+
+        init(for message: PeerMessage, to node: NodeID) {
+            self.node = node
+            isForSmallRequests =
+                if case .request = message { message.payloadCount <= OutgoingPayloads.smallBytes } else { false }
+        }
     }
 
-    /// The largest payload of a small message, in bytes.
+    /// The receiver of a group message.
+    private enum Member: Hashable {
+        case session(String, GroupKey)
+        case consumer(ConsumerID, NodeID)
+
+        init?(receiving message: PeerMessage, on node: NodeID) {
+            switch message {
+            case .work(let work): self = .session(work.session, work.key)
+            case .consumer(.assigned(let id, _, _, _, _)): self = .consumer(id, node)
+            default: return nil
+            }
+        }
+    }
+
+    /// The largest payload of a small request, in bytes.
     private static let smallBytes = 1_024
     /// When this many bytes are unconfirmed (1 MiB), the loop asks the control plane for a confirmation.
     private static let confirmationThreshold = 1 << 20
@@ -32,23 +58,37 @@ package struct OutgoingPayloads {
     private var totalBytes = 0
     /// The part of `bytes` that the pending confirmation covers; nil if no confirmation is pending.
     private var confirmingBytes: [Lane: Int]?
+    /// For each member, the number of refused messages that its group has not got back yet.
+    private var refusedCounts: [Member: Int] = [:]
 
     package init() {}
 
     /// Counts a message for another node. Returns false if there is no room, in which case it must not be sent.
+    /// The loop must then give the message back to the broker, and call ``noteReturn(of:refusedFor:)``.
     ///
     /// Only requests and messages for members of a group are counted, because their senders can try again.
     package mutating func admit(_ message: PeerMessage, to node: NodeID) -> Bool {
         switch message {
         case .request, .work, .consumer(.assigned):
-            let lane = Lane(node: node, isSmall: message.payloadCount <= Self.smallBytes)
-            guard bytes[lane, default: 0] < lane.byteLimit else { return false }
+            let lane = Lane(for: message, to: node)
+            let hasRoom = bytes[lane, default: 0] < lane.byteLimit && totalBytes < lane.totalByteLimit
+            if let member = Member(receiving: message, on: node), !hasRoom || refusedCounts[member] != nil {
+                refusedCounts[member, default: 0] += 1
+                return false
+            }
+            guard hasRoom else { return false }
             let size = Self.overhead + message.payloadCount
             bytes[lane, default: 0] += size
             totalBytes += size
             return true
         default: return true
         }
+    }
+
+    /// Notes that the broker gets back a message that ``admit(_:to:)`` has refused.
+    package mutating func noteReturn(of message: PeerMessage, refusedFor node: NodeID) {
+        guard let member = Member(receiving: message, on: node), let count = refusedCounts[member] else { return }
+        refusedCounts[member] = count > 1 ? count - 1 : nil
     }
 
     /// Returns true if the loop must now ask the control plane to confirm that it has handled all messages so far.

@@ -59,6 +59,22 @@ struct QueueGroupsTests {
         #expect(turn.words == ["work 1 for x to node 2", "work 2 for y to node 2"])
     }
 
+    @Test("send declined messages again before a later one that was waiting for room")
+    func declinedOrder() {
+        let start = start()
+        let ledger = start.0
+        var topics = start.1
+        var settings = ShardSettings()
+        settings.groups.window = 2
+        var groups = QueueGroups(settings: settings, location: location)
+        var turn = Turn()
+        groups.memberChanged(member("x"), &topics, &turn)
+        for _ in 0..<3 { publish(ledger, to: &groups, &topics, &turn) }
+        for delivery in work(in: turn) { groups.declined(delivery.id, by: "x", &topics, &turn) }
+        groups.memberChanged(member("y"), &topics, &turn)
+        #expect(work(in: turn).map { $0.item.record.message?.offset } == [1, 2, 1, 2])
+    }
+
     @Test("keep their messages within the memory limit, and still fill a member's window")
     func memory() {
         let start = start()

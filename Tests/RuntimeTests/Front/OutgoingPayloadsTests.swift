@@ -17,7 +17,48 @@ struct OutgoingPayloadsTests {
                 payload: [UInt8](repeating: 0x31, count: bytes)))
     }
 
-    @Test("are limited separately for each node, and for small and large messages")
+    private func work(for session: String) throws -> PeerMessage {
+        let (origin, topic) = (Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1)), try TopicName("t"))
+        let message = Message(
+            topic: topic, generation: 1, offset: 1, event: "e", key: nil, publisher: "alice", source: "s",
+            messageID: nil, expiry: nil, payload: [0x31])
+        let record = Record(
+            origin: origin, slot: .system, position: 0, time: HybridTime(milliseconds: 1), seen: 0,
+            body: .message(message))
+        return .work(
+            GroupDelivery(
+                id: DeliveryID(origin: origin, loop: 0, number: 1), connection: ConnectionID(index: 0, generation: 0),
+                session: session, key: GroupKey(topic: topic, name: "g", acknowledges: false), attempt: 1,
+                item: Sequenced(sequence: 0, record: record)))
+    }
+
+    @Test("are limited for all nodes together, with a reserve for small requests")
+    func totalLimit() throws {
+        var payloads = OutgoingPayloads()
+        let (large, small) = (try request(bytes: 1 << 20), try request(bytes: 1_024))
+        let nodes = [busy, idle, NodeID(rawValue: 4), NodeID(rawValue: 5)]
+        let largeCount = (0..<200).count { payloads.admit(large, to: nodes[$0 % 4]) }
+        let smallCount = (0..<20_000).count { payloads.admit(small, to: nodes[$0 % 4]) }
+        #expect(largeCount == 64 && (10_000..<20_000).contains(smallCount))
+    }
+
+    @Test("never overtake a refused message for the same group member")
+    func order() throws {
+        var payloads = OutgoingPayloads()
+        let (large, forAnn, forBob) = (try request(bytes: 1 << 20), try work(for: "ann"), try work(for: "bob"))
+        for _ in 0..<32 { _ = payloads.admit(large, to: busy) }
+        var admitted = [payloads.admit(forAnn, to: busy)]
+        _ = payloads.startConfirmationIfDue()
+        payloads.confirmationArrived()
+        admitted += [payloads.admit(forAnn, to: busy), payloads.admit(forBob, to: busy)]
+        payloads.noteReturn(of: forAnn, refusedFor: busy)
+        admitted.append(payloads.admit(forAnn, to: busy))
+        for _ in 0..<2 { payloads.noteReturn(of: forAnn, refusedFor: busy) }
+        admitted.append(payloads.admit(forAnn, to: busy))
+        #expect(admitted == [false, false, true, false, true])
+    }
+
+    @Test("are limited separately for each node, and for small and large requests")
     func separateLimits() throws {
         var payloads = OutgoingPayloads()
         let (large, small) = (try request(bytes: 1 << 20), try request(bytes: 1_024))
