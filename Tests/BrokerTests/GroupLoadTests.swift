@@ -70,9 +70,9 @@ extension GroupTests {
         }
     }
 
-    @Test("unload their messages when the last member leaves, and remember the attempts")
-    func unloadWithoutMembers() {
-        let bench = bench()
+    @Test("remember the attempts while they have no members, and unload only above the limit", arguments: [0, 4_000])
+    func unloadWithoutMembers(memoryBytes: Int) {
+        let bench = bench { $0.groups.memoryBytes = memoryBytes }
         bench.create("work")
         let first = join(bench, 0, acknowledges: true)
         for number in 1...3 { bench.publish("work", "\(number)") }
@@ -83,7 +83,7 @@ extension GroupTests {
         bench.wait(.seconds(2))
         #expect(bench.reads.isEmpty)
         bench.tellPresence([far("far", acknowledges: true)])
-        #expect(bench.reads.count == 1 && sent(bench).isEmpty)
+        #expect(bench.reads.count == (memoryBytes == 0 ? 1 : 0))
         bench.settle()
         let deliveries = sent(bench)
         #expect(deliveries.compactMap { $0.item.record.message?.offset } == [1, 3])
@@ -187,7 +187,7 @@ extension GroupTests {
         let bench = bench { $0.groups.memoryBytes = 20_000 }
         bench.create("work")
         let first = join(bench, 0, acknowledges: true)
-        for number in 1...5 { bench.publish("work", "\(number)") }
+        for _ in 1...5 { bench.publish("work", "\"\(String(repeating: "x", count: 25_000))\"") }
         bench.deliver()
         for index in [0, 2, 4] { bench.send(.acknowledge(first.numbers[index]), from: first.client) }
         bench.close(first.client)

@@ -14,7 +14,7 @@ struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
     /// Whether the messages can be reloaded. That is so for a disk topic.
-    let canReload: Bool
+    private(set) var canReload: Bool
     /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
     /// skipped because another node dispatches it.
     var readThrough: Cursor
@@ -113,6 +113,8 @@ struct GroupDispatcher {
 
     /// Enqueues a new message.
     mutating func append(_ work: Work) {
+        // A disk topic can become a memory topic if two nodes have created it at the same time.
+        if work.item?.record.isOfMemory == true { canReload = false }
         fresh.append(work)
         count(work, 1)
     }
@@ -247,7 +249,7 @@ struct GroupDispatcher {
 
     /// Frees the content of all messages, whether they wait or are in flight.
     mutating func unload() {
-        guard loadedBytes > 0 else { return }
+        guard canReload, loadedBytes > 0 else { return }
         for index in again.indices { again[index].item = nil }
         for index in fresh.indices { fresh[index].item = nil }
         for number in Array(inFlight.keys) { inFlight[number]?.work.item = nil }

@@ -286,11 +286,9 @@ package struct QueueGroups {
 
     // MARK: Limiting memory
 
-    /// Counts a group's loaded messages. Then unloads groups until the loop is within its limit. A group without
-    /// members always unloads.
+    /// Counts a group's loaded messages. Then unloads groups until the loop is within its limit.
     private mutating func limitMemory(after key: GroupKey) {
         guard dispatchers[key]?.canReload == true else { return }
-        if dispatchers[existing: key].members.isEmpty { dispatchers[existing: key].unload() }
         budget.setLoadedBytes(dispatchers[existing: key].loadedBytes, of: key)
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
     }
