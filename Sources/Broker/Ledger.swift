@@ -73,7 +73,7 @@ package protocol Ledger: AnyObject {
     /// changes, because many requests on that loop must wait until the changes are applied.
     var hasTopicChangeBacklog: Bool { get }
 
-    /// Whether this loop's mailbox has used a quarter of its space. When it is full, the node refuses all writes.
+    /// Whether this loop's mailbox is more than a quarter full. A full mailbox makes the node refuse all writes.
     var isMailboxFilling: Bool { get }
 
     /// Tells the ledger how many wildcard subscriptions this loop has. The ledger uses the count to estimate how long

@@ -69,8 +69,8 @@ package protocol Dialect: AnyObject {
     /// only whole messages.
     var unfinishedInputBytes: Int { get }
 
-    /// Whether the node must close the connection with the code 1013 after refusing this request. This is necessary if
-    /// the refusal is temporary, and the client can repeat the request only by connecting again.
+    /// Whether the node must close the connection with the code 1013 after refusing this request. Return true if the
+    /// refusal is temporary but the client can retry only by reconnecting.
     func needsReconnect(after refusal: Refusal, of reference: RequestReference) -> Bool
 
     /// The size of all input that the adapter has buffered, in bytes. It includes ``unfinishedInputBytes``.

@@ -23,7 +23,7 @@ extension RowDraft.Readers {
                 "\"readers\" names \(users.count + groups.count) users and groups; the limit is \(RowReaders.limit)"
             )
         }
-        // Normalizing the names is slow, so check their size first. It can also make them longer, so check again.
+        // Check the size before normalizing, which is slow. Check it again afterwards, because names can grow.
         try Self.check(byteCount: Self.distinctByteCount(of: users) + Self.distinctByteCount(of: groups))
         let readers = RowReaders(users: users, groups: groups)
         try Self.check(byteCount: readers.byteCount)

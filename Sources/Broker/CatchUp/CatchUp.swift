@@ -9,11 +9,11 @@ package final class CatchUp {
     private let feeds: Feeds
     private var sweeps = FeedSweeps()
     private var parsedPage: ParsedPage?
-    /// The feeds that were switched to the log during the loop's current overload (``DeliveryLag``).
+    /// The feeds that were switched to the log because the event loop is overloaded (``DeliveryLag``).
     private var postponed: [(connection: ConnectionID, topic: TopicIndex)] = []
-    /// The local sequence number at which that overload ends.
+    /// The local sequence number at which the overload ends.
     private var postponedUntil: UInt64 = 0
-    /// The feeds whose overload is over, and that have not started to catch up.
+    /// The postponed feeds that may now catch up, but have not started yet.
     private var resuming = Deque<(connection: ConnectionID, topic: TopicIndex)>()
 
     package init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
@@ -45,7 +45,8 @@ package final class CatchUp {
             feeds.goLive(sessionIndex, topic, seen: reading.cursor, after: reading.after, &turn)
             return true
         }
-        // Large selectors can make the replay too slow for one round. The subscriber then reads small pages instead.
+        // With large selectors, a replay can take too long for one round. The subscriber then reads small pages from
+        // the log instead.
         guard let recent = state.recent.after(reading.after),
             recent.count <= messagesPerRound(sessionIndex, topic)
         else { return false }
@@ -110,11 +111,13 @@ package final class CatchUp {
         feeds.edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
     }
 
-    /// A reader's selectors, if the messages that they reject can be treated as if they were not in the page.
+    /// Returns a reader's selectors, so that the caller can skip the messages that they reject. Returns nil if no
+    /// message of the page may be skipped.
     private func selectorsForSkipping(in page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex)
         -> [Selector]?
     {
-        // The gap for a lost message starts after the previous item, so it would include the rejected messages.
+        // A lost message is reported as a gap that starts after the previous item. That gap would wrongly include any
+        // skipped messages.
         guard let selectors = context.sessions[sessionIndex].feeds[topic]?.selectors,
             !page.messages.contains(where: \.isLost)
         else { return nil }
@@ -214,7 +217,7 @@ package final class CatchUp {
         updateFeeds(of: sessionIndex, &turn)
     }
 
-    /// Switches a feed from live delivery to the log. It continues after the messages that were delivered so far.
+    /// Switches a feed from live delivery to the log. The feed continues after the last delivered message.
     private func stopLiveDelivery(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         switch context.sessions[sessionIndex].feeds[topic]?.stage {
         case nil, .reading: return
@@ -228,8 +231,8 @@ package final class CatchUp {
         }
     }
 
-    /// Call this after delivering a live message. If a congested session still got the message, this switches its feed
-    /// to the log. So a busy topic cannot flood the session while the feed waits for its turn in ``FeedSweeps``.
+    /// Switches the feeds of a topic's congested sessions to the log. Call this after delivering a live message.
+    /// Otherwise, a busy topic could flood a session before ``FeedSweeps`` reaches its feed.
     func delivered(in topic: TopicIndex, _ turn: inout Turn) {
         guard sweeps.hasCongestedLiveFeeds else { return }
         turn.countUpdates(context.topics[topic].followerCount)
@@ -238,10 +241,11 @@ package final class CatchUp {
         for sessionIndex in congested { stopLiveDelivery(sessionIndex, topic, &turn) }
     }
 
-    /// Switches the chosen subscribers to the log. Subscribers that share their output stay live.
+    /// Switches the subscribers that `postponement` selects to the log. Only subscribers that are served individually
+    /// are affected.
     ///
-    /// - Parameter sequence: they start to catch up when the loop has delivered this record. Otherwise they could be
-    ///   live again before the topic's next message.
+    /// - Parameter sequence: the subscribers start to catch up once the loop has delivered this record. If they started
+    ///   at once, they could be live again before the topic's next message.
     func postponeIndividualFeeds(
         of topic: TopicIndex, _ postponement: Postponement, until sequence: UInt64, _ turn: inout Turn
     ) {
@@ -276,7 +280,7 @@ package final class CatchUp {
             guard let sessionIndex = context.sessions.index(of: connection),
                 let feed = context.sessions[sessionIndex].feeds[topic], let reading = feed.reading
             else { continue }
-            // Some feeds deliver nothing, such as that of a queue group member. They need not read what they missed.
+            // Some feeds deliver nothing, such as the feed of a queue group member. They can skip what they missed.
             if feed.selectors?.count == 1, feed.selectors?[0].acceptsNothing == true, reading.read == nil,
                 !reading.isHeld
             {
@@ -310,7 +314,7 @@ package final class CatchUp {
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
             let recent = state.recent.after(reading.after)
         else { return 0 }
-        // If there are too many messages, none is replayed. Finding that out costs no more than checking one.
+        // If there are too many messages, none is replayed. That case counts as one message.
         let count = recent.count <= messagesPerRound(sessionIndex, topic) ? recent.count : 1
         return context.sessions[sessionIndex].feeds[topic]?.cost(ofReplaying: recent.prefix(count)) ?? 0
     }

@@ -1,13 +1,13 @@
 import DequeModule
 import Model
 
-/// Spreads the work of starting or ending a congestion over several iterations of the event loop.
+/// Spreads the work of pausing and resuming a congested session's feeds over several iterations of the event loop.
 ///
 /// When a session becomes congested, each of its feeds must switch from live delivery to the log. When the session has
 /// drained, each feed must catch up. A *sweep* is one such pass through the feeds of a session. The sessions take
 /// turns.
 ///
-/// Work is counted in feeds. A feed that catches up may replay recent messages, and each counts as another feed.
+/// Work is counted in feeds. Each recent message that a feed replays counts as one more feed.
 struct FeedSweeps {
     /// A session with at most this many feeds needs no sweep, unless it has messages to replay.
     static let immediateFeeds = 64
@@ -27,8 +27,8 @@ struct FeedSweeps {
     private var turns = Deque<ConnectionID>()
     /// The congested sessions whose sweep is not finished.
     private var congested: Set<ConnectionID> = []
-    /// For each session, the topic at which a new congestion interrupted the catching up. The session continues there
-    /// when it has drained. If it always began at the first topic, the last topics might never get their turn.
+    /// For each session, the topic at which a new congestion interrupted its catch-up. The next catch-up starts at this
+    /// topic. If it always started at the first topic, the last topics might never get their turn.
     private var interruptions: [ConnectionID: TopicIndex] = [:]
     /// How many more feeds can be handled in this round.
     private var left = feedsPerRound

@@ -24,13 +24,13 @@ struct ParsedPage {
 
     /// Returns the message at `index`; nil if no selector accepts it.
     ///
-    /// Rows and the messages of system topics are always returned. Not every subscriber may read them, so their
-    /// permissions must be checked before the selectors.
+    /// Rows and the messages of system topics are always returned, because the caller must check the subscriber's
+    /// permissions before it applies the selectors.
     mutating func message(at index: Int, unlessRejectedBy selectors: [Selector]) -> SelectedMessage? {
         guard messages[index]?.message.row == nil, messages[index]?.message.topic.isSystem == false else {
             return messages[index]
         }
-        // Otherwise the cached results would grow with each subscriber.
+        // Drop the cached selector results, or the cache would grow with each subscriber.
         defer { messages[index]?.forgetResults() }
         return messages[index]?.passes(selectors) == true ? messages[index] : nil
     }

@@ -1,7 +1,7 @@
 import Model
 
-/// Everything that decides which consumers subscribe to a topic, and which of them may read it. The only exception is
-/// the ``AccessPolicy``.
+/// The state that decides which consumers subscribe to a topic, and which of them may read it. The ``AccessPolicy``
+/// also matters, but is not included.
 ///
 /// While these values stay the same, a consumer that may not read the topic cannot gain that right.
 struct ConsumerConditions: Equatable {

@@ -30,8 +30,8 @@ final class ConsumerSender {
     /// The minimum time between two searches for overdue deliveries.
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
-    /// How long a consumer waits before it catches up, if the loop is overloaded (``DeliveryLag``). If it started at
-    /// once, it could be live again before the topic's next message.
+    /// How long a consumer waits before it catches up, if the loop is overloaded (``DeliveryLag``). Without this wait,
+    /// the consumer could be live again before the topic's next message.
     private static var postponement: Duration { .milliseconds(100) }
 
     /// Sends a consumer as many messages as its client may receive now, and loads more messages to send.
@@ -260,7 +260,8 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers a topic's latest message to the consumers of that topic, and returns how many it did not skip.
+    /// Offers a topic's latest message to the topic's consumers. Returns the number of consumers, without those that
+    /// were skipped because they are behind or may not read the topic.
     func offerToConsumers(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
     ) -> Int {

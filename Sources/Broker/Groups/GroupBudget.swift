@@ -3,9 +3,11 @@ import Model
 /// Limits the memory that the queue groups of one event loop use together: their loaded messages, and the pages that
 /// they are reading from the log.
 ///
-/// The largest groups unload first, and groups read in turn. So many groups can slow another one down, but not stop it.
+/// The largest groups unload their messages first, and groups take turns to read. So busy groups can slow down another
+/// group, but cannot stop it.
 struct GroupBudget {
-    /// How long a read counts toward the limit. A read can wait much longer, for a repair or for space on the disk.
+    /// The longest time that a read counts toward the limit on concurrent reads. A read can take much longer if it
+    /// waits for a repair or for disk space.
     private static let slowRead: Duration = .seconds(1)
     /// The lower limit of ``fairShare``. A smaller read would be hardly any cheaper.
     private static let smallestShare = 8 << 10
@@ -16,7 +18,7 @@ struct GroupBudget {
     private(set) var loadedBytes = 0
     /// The size of each group's loaded messages. A group without loaded messages has no entry.
     private var bytesOfGroups: [GroupKey: Int] = [:]
-    /// The groups in `bytesOfGroups`, by size class. Each class holds groups twice as large as the class before it.
+    /// The groups in `bytesOfGroups`, by size class. The size doubles from one class to the next.
     private var holders = [ArrivalList<GroupKey>](repeating: ArrivalList(), count: Int.bitWidth + 1)
     /// The running reads, each with the time at which it stops counting toward the limit.
     private var reads: [ReadID: MonotonicTime] = [:]
@@ -48,7 +50,7 @@ struct GroupBudget {
         return key
     }
 
-    /// How many bytes one more group could keep if all groups shared the memory equally.
+    /// How many bytes each group could keep if the current groups and one new group shared the memory equally.
     var fairShare: Int { max(Self.smallestShare, byteLimit / (bytesOfGroups.count + 1)) }
 
     /// Forgets a group that has ended. Its running reads still count.
@@ -76,7 +78,7 @@ struct GroupBudget {
         for (id, time) in reads where time <= now { reads[id] = nil }
     }
 
-    /// When a waiting group can start its read at the latest; nil if no group waits.
+    /// Returns the latest time at which the next waiting group can start its read; nil if no group waits.
     func nextReaderTime(at now: MonotonicTime) -> MonotonicTime? {
         guard !waitingReaders.isEmpty else { return nil }
         return reads.count < readLimit ? now : reads.values.min()

@@ -13,7 +13,7 @@ import Model
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
-    /// Whether the messages can be reloaded. That is so for a disk topic.
+    /// Whether the messages can be reloaded from the log. True for a disk topic.
     private(set) var canReload: Bool
     /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
     /// skipped because another node dispatches it.
@@ -53,14 +53,15 @@ struct GroupDispatcher {
         let partition: Partition
         /// The offset of the first message that the read asks for.
         let first: UInt64
-        /// A local sequence number. The log must be written this far before it can tell that a message is gone.
+        /// A local sequence number. A missing message counts as gone only if the read has reached this number.
         let through: UInt64
 
         /// Returns the last offset that `page` covers. If a message from `first` to that offset is not in the page, the
         /// log no longer has it. Returns nil if the page covers nothing, so the read must be repeated.
         func lastOffset(in page: TopicPage) -> UInt64? {
             if page.cursor[partition] >= first { return page.cursor[partition] }
-            // While the disk rejects writes, a read ends at the last written record. The message may come after it.
+            // While the disk rejects writes, a read ends at the last written record. So a missing message may just not
+            // be written yet.
             return !page.more && page.reached >= through ? first : nil
         }
     }
@@ -126,8 +127,8 @@ struct GroupDispatcher {
         count(work, 1)
     }
 
-    /// Enqueues a message that did not reach its member. If no member has seen it yet, it goes ahead of the later
-    /// messages of its partition, because first deliveries must stay in order.
+    /// Enqueues a message that did not reach its member. First deliveries must stay in order. So if no member has seen
+    /// the message yet, it goes ahead of the later messages of its partition.
     mutating func putBackDeclined(_ work: Work) {
         guard work.attempts == 0, !work.isHandedOver else { return putBack(work) }
         var place = again.endIndex

@@ -57,7 +57,7 @@ package struct GroupMemberships {
         return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
-    /// Returns a refusal if the user is already in too many of the topic's groups without acknowledgements.
+    /// Returns a refusal if the user has reached the topic's limit on queue groups without acknowledgements.
     func limitRefusal(of key: GroupKey, to user: String) -> Refusal? {
         let limit = settings.groups.joinedPerTopic
         return joined.hasRoom(for: key, user: user, limit: limit) ? nil : .consumerGroupLimit(limit, isPerTopic: true)

@@ -26,7 +26,7 @@ package struct QueueGroups {
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
     /// The groups that have messages to dispatch or a log read to retry. They are processed at `dueAt`.
     private var groupsWithWork: Set<GroupKey> = []
-    /// The groups whose round has come, in the order in which they dispatch. One turn may not get through all of them.
+    /// The groups that are due to dispatch, in order. They may need more than one turn.
     private var dueGroups = ArrivalList<GroupKey>()
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
@@ -247,7 +247,7 @@ package struct QueueGroups {
     package mutating func page(
         _ id: ReadID, _ key: GroupKey, _ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn
     ) {
-        // End the read last. If other groups wait for a read, this group's next read then queues behind them.
+        // End the read last, so that this group's next read queues behind the groups that are already waiting.
         defer {
             budget.endRead(id)
             resumeReaders(&topics, &turn)
@@ -318,7 +318,7 @@ package struct QueueGroups {
         return id
     }
 
-    /// Schedules a round for the groups that wait for a read, in case no running read ends before then.
+    /// Schedules a round for the groups that wait to start a read. They then continue even if no running read ends.
     private mutating func scheduleReaders(_ turn: inout Turn) {
         guard let time = budget.nextReaderTime(at: turn.now.monotonic) else { return }
         wake(at: max(time, turn.now.monotonic + .milliseconds(1)), &turn)
@@ -338,7 +338,7 @@ package struct QueueGroups {
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         turn.countUpdates(1)
-        // Unload last. A group then always sends what it has just read, however little memory is left.
+        // Unload last, so that a group can send what it has just read even if memory is short.
         defer { limitMemory(after: key) }
         if deadLetters.count < settings.groups.waiting, let work = dispatchers[existing: key].exhausted.first {
             reload(work, of: key, topics, &turn)

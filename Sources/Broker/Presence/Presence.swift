@@ -23,7 +23,7 @@ package struct Presence {
     /// The member counts that are waiting to be sent. In a topic with many members, clients get the number of members
     /// instead of an event for each join and leave.
     private var owedCounts: [TopicName: Int] = [:]
-    /// The topics whose count timer is running, but whose count was sent early.
+    /// The topics whose member count was sent before its timer fired. The timer is still running.
     private var earlyCounts: Set<TopicName> = []
     /// The connections that receive typing events, in the order in which they subscribed.
     private var typingObservers = FilterTree<ConnectionList>()
@@ -234,7 +234,8 @@ package struct Presence {
     private mutating func notifyObservers(of event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
         guard let observers = observers[name] else { return }
-        // A count that is followed by an event makes clients fetch the member list. Allow that only once per timer.
+        // Clients fetch the member list whenever an event follows a member count. So send an early count only once per
+        // timer period, and hold back further events until the timer fires.
         let mustWait = owedCounts[name] != nil && earlyCounts.contains(name)
         guard event.count <= settings.presence.listedMembers, !mustWait else {
             if owedCounts.updateValue(event.count, forKey: name) == nil, !earlyCounts.contains(name) {
@@ -243,7 +244,8 @@ package struct Presence {
             return
         }
         if owedCounts[name] != nil {
-            // The observers have missed events. Only the count tells them that their member lists are outdated.
+            // The observers have missed events. Send the count first, so they know that their member lists are
+            // outdated.
             earlyCounts.insert(name)
             sendOwedCount(name, &turn)
         }

@@ -5,8 +5,8 @@ import Model
 /// A subscriber receives the messages of a topic in one of three ways. In all three, it receives each message once:
 /// - A subscriber that wants every message is on the topic's list of live receivers.
 /// - For a subscriber with filters, each message is checked individually.
-/// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``). So do the subscribers
-///   of costly messages if this loop has fallen behind (``DeliveryLag``).
+/// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``).
+/// - If this loop has fallen behind, subscribers of costly messages also read from the log (``DeliveryLag``).
 final class Deliverer: RecordDeliverer {
     private let context: ShardContext
     private let consumers: Consumers

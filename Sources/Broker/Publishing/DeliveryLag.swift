@@ -2,17 +2,18 @@ import Model
 
 /// Decides when an event loop is so far behind that the subscribers of costly messages must read them from the log.
 ///
-/// A loop delivers all records in one order, so a burst of costly messages delays every client of the loop. Catching up
-/// from the log does not, because the clients take turns.
+/// A loop delivers all records in one order, so a burst of costly messages delays every client of the loop. Reading
+/// from the log is fairer, because the clients take turns.
 ///
-/// But a postponed subscriber misses the messages that expire before it has read them. In a memory topic, that is most
-/// of a long burst. So only clients with many subscriptions to the topic are postponed.
+/// A subscriber that is switched to the log is *postponed*. It misses any message that expires before it is read. In a
+/// memory topic, that can be most of a long burst. So only clients with many subscriptions to the topic are postponed.
 ///
-/// Work is counted in *steps*. Checking a message against a subscription is one step. Sending it to a subscriber that
-/// is served individually adds four more. The clock plays no part, so a busy machine changes nothing.
+/// Work is counted in *steps*, not in time, so the load on the machine has no effect. Checking a message against a
+/// subscription is one step. Sending it to a subscriber that is served individually adds four more.
 ///
-/// To measure the lag, this type marks the newest record, and counts the steps that the loop needs to reach it. If they
-/// exceed the limit, the loop is *overloaded* until it has delivered all records that were waiting at that moment.
+/// To measure the lag, this type marks the newest record, and counts the steps that the loop needs to reach it. If the
+/// count reaches the limit, the loop is *overloaded*. The overload ends when the loop has delivered all records that
+/// were waiting when it began.
 struct DeliveryLag {
     private static let stepsPerSend = 4
 
@@ -24,7 +25,7 @@ struct DeliveryLag {
     private(set) var overloadEnd: UInt64 = 0
     /// How many costly messages of each topic the loop has delivered during the overload.
     private var messageCounts: [TopicName: Int] = [:]
-    /// The steps for the topics of each owner during the overload.
+    /// For each topic owner, the steps spent on that owner's topics during the overload.
     private var ownerSteps: [String: Int] = [:]
 
     init(limits: ShardSettings.LagSettings) { self.limits = limits }

@@ -1,12 +1,12 @@
 import DequeModule
 import Model
 
-/// Limits how much SQL all connections of an event loop can have parsed, so that the loop has time for other work.
+/// Limits how much SQL an event loop parses for all its connections, so that the loop has time for other work.
 ///
 /// When the limit is reached, connections wait in this queue. Their senders take turns, so a sender gains nothing by
 /// opening more connections.
 struct ParsingQueue {
-    /// A loop has one queue for each length, so that short statements never wait for the pause after a long one.
+    /// Short and long statements have separate queues, so that a long statement never makes short ones pause.
     enum Length: Hashable {
         case short, long
 
@@ -25,7 +25,7 @@ struct ParsingQueue {
     private static let burstBytes = 16_384
 
     private let length: Length
-    /// The moment when the time charged so far is over.
+    /// The moment when the parsing time charged so far has elapsed.
     private var end = MonotonicTime.zero
     /// The senders that have waiting connections. The first one has the next turn.
     private var order: Deque<Sender> = []

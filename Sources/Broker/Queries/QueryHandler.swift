@@ -54,7 +54,7 @@ final class QueryHandler {
     func parsingIsDue(_ length: ParsingQueue.Length, _ turn: inout Turn) {
         while let connection = parsing[existing: length].next(&turn) {
             guard let sessionIndex = context.sessions.index(of: connection) else { continue }
-            // The client may have cancelled the query that waited. Its next query can belong in the other queue.
+            // The client may have cancelled the waiting query, and its next query may belong in the other queue.
             if queries.peek(for: connection)?.lengthToParse == length { runNextQuery(sessionIndex, &turn) }
             runQueries(sessionIndex, &turn)
         }
@@ -244,7 +244,7 @@ final class QueryHandler {
 }
 
 extension Query {
-    /// The length of the statement. Nil if it needs no parsing, because it is already parsed or is too long.
+    /// Whether the statement is short or long. Nil if it is already parsed, or is too long to be parsed.
     fileprivate var lengthToParse: ParsingQueue.Length? {
         guard statement == nil, sql.utf8.count <= SQLStatement.limit else { return nil }
         return ParsingQueue.Length(bytes: sql.utf8.count)

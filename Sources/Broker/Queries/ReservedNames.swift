@@ -1,8 +1,8 @@
 /// The field names that belong to the message columns of a result.
 ///
 /// A `SELECT *` over a join merges the top-level fields of several messages into one object. A name belongs to the
-/// first column whose topic has such a field. Later columns must use another name, even in rows that lack the field.
-/// This way, a name means the same in every row.
+/// first column whose topic has such a field. Later columns must use another name, even in rows where the first column
+/// lacks the field. This way, a name means the same in every row.
 ///
 /// The names are UTF-8 bytes, because hashing a `String` full of combining marks is slow.
 package struct ReservedNames: Sendable {

@@ -11,10 +11,10 @@ package struct RunningQueries {
 
     /// The connections that may not start a query yet. See ``pause(_:afterParsing:_:)``.
     private var pausedConnections: Set<ConnectionID> = []
-    /// For each connection that has sent a query, the moment when the time charged for its statements is over.
+    /// For each connection that has sent a query, the moment when the parsing time charged to it has elapsed.
     private var parsingEnds: [ConnectionID: MonotonicTime] = [:]
 
-    /// How many bytes of SQL a connection can have parsed at once without a pause.
+    /// How many bytes of SQL a connection can send before it must pause.
     private static let burstBytes = 2_048
 
     /// A waiting query.

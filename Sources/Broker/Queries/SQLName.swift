@@ -12,7 +12,7 @@ struct SQLName: Hashable {
 ///
 /// A name can contain dots. The names are stored level by level in a tree, so a search reads each level only once.
 struct SQLQualifiers {
-    /// A level of a name, and the node that the levels before it lead to. The root is node 0.
+    /// An edge of the tree: a parent node and the next level of a name. The root is node 0.
     private struct Edge: Hashable {
         let parent: Int
         let level: ArraySlice<UInt8>

@@ -62,8 +62,8 @@ package struct SQLStatement: Sendable {
     package static let limit = 65_536
     /// The maximum number of tables in a statement, including repetitions. SQLite cannot join more than 64.
     package static let tableLimit = 64
-    /// How often a statement may use `_meta.*`: once for each table. Each use expands to five names, so thousands of
-    /// them would be slow to parse.
+    /// How often a statement may use `_meta.*`. The limit equals the maximum number of tables. Each use expands to five
+    /// names, so thousands of uses would be slow to parse.
     static let metadataLimit = tableLimit
     /// The functions that can be used as tables.
     private static let tableFunctions: Set<SQLName> = [SQLName("json_each"), SQLName("json_tree")]

@@ -4,7 +4,7 @@ import Model
 /// Replies that are deferred until a record is on this node's disk (`stored`), or on the disks of a majority of the
 /// replicas (`replicated`).
 package struct PendingAcknowledgements {
-    /// Below this number of replies, it is not worth looking for those of closed connections.
+    /// With fewer replies than this, it is not worth searching for the replies of closed connections.
     private static let minimumSweepCount = 1_024
 
     private let limit: Duration
@@ -63,8 +63,8 @@ package struct PendingAcknowledgements {
         return nil
     }
 
-    /// Drops the replies that wait for replicas although their connection has closed. The limit of each connection does
-    /// not cover them, because a client can reconnect.
+    /// Drops the replies that wait for replicas if their connection has closed. Otherwise, a client could bypass the
+    /// limit for each connection by reconnecting.
     ///
     /// Call this after each ``append(_:_:of:_:_:_:)``. It scans the replies only when their number has doubled.
     package mutating func dropAbandonedReplies(isOpen: (ConnectionID) -> Bool) {

@@ -72,7 +72,7 @@ extension Shard {
     }
 
     /// Whether the shard is still removing a closed connection from its topics. If so, the connection may still be on
-    /// lists of receivers. Do not reuse its index before the effect `.freeIndex`.
+    /// lists of receivers. Do not reuse its index until the shard emits `.freeIndex`.
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
     /// Removes the next feeds of closed sessions now, instead of in a later iteration of the event loop.

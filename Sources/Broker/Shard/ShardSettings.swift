@@ -102,13 +102,13 @@ package struct ShardSettings: Sendable {
     package struct LagSettings: Sendable {
         /// A message is costly if it is checked against at least this many subscriptions; default 16.
         package var costlyChecks = 16
-        /// A loop is overloaded if a record waits for this many steps; default 500,000. They take 0.2 to 1 s.
+        /// A loop is overloaded if a record waits for this many steps; default 500,000, which takes 0.2 to 1 s.
         package var steps = 500_000
         /// An overloaded loop still delivers this many messages of each topic; default 16. Reading only a few messages
         /// from the log would cost more than delivering them.
         package var burstMessages = 16
-        /// After this many more steps for the topics of one owner, an overloaded loop also postpones users with many
-        /// connections; default 4 million.
+        /// An overloaded loop first postpones only connections with many subscriptions. After this many steps for one
+        /// owner's topics, it adds up the subscriptions of each user's connections instead; default 4 million.
         package var userSteps = 4_000_000
         /// Replaces ``steps`` while the loop's mailbox is filling up; default 65,536. A full mailbox makes the node
         /// refuse all writes.
@@ -206,8 +206,8 @@ package struct ShardSettings: Sendable {
         /// The limit on the number of acknowledged queue groups (those whose members acknowledge messages) in one
         /// topic; default 100. A user without the right to manage the topic can create at most half that number.
         package var perTopic = 100
-        /// The maximum number of one topic's queue groups without acknowledgements that one user can be in, on one
-        /// event loop; default 128. Each group needs memory for each message that waits for its members.
+        /// How many queue groups without acknowledgements a user can join, per topic and event loop; default 128. Each
+        /// group needs memory for each message that waits for its members.
         package var joinedPerTopic = 128
         /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256.
         /// Further messages remain in the log.

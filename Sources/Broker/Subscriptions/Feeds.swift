@@ -132,7 +132,7 @@ package final class Feeds {
     /// list after the current batch of messages.
     func unlistSession(excludedBy message: Message, from topic: TopicIndex, _ turn: inout Turn) {
         guard context.topics[topic].list != nil else { return }
-        // The search also visits followers that get no live messages, so counting the deliveries is not enough.
+        // The search visits all followers, even those that get no live messages. So count its work separately.
         turn.countUpdates(context.topics[topic].followerCount / Self.searchedFollowersPerDelivery)
         let excluded = context.topics[topic].followers { sessionIndex in
             (context.sessions[ifOpen: sessionIndex]?.name).map { message.excludes(session: $0) } ?? false

@@ -9,7 +9,7 @@ package struct Selector: Hashable {
     private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
     let size: Int
-    /// A hash of all conditions. Selectors are compared by it, because one request can compare a large selector
+    /// A hash of all conditions. Comparing selectors uses this hash, because one request can compare a large selector
     /// thousands of times.
     private let identity: Fingerprint
     /// A hash of `fields`, used as the key in a cache of match results. Nil if there are only a few fields, because

@@ -190,8 +190,8 @@ final class SubscriptionLifecycle {
     /// Returns whether the node has the memory to deliver a topic that matches a session's wildcard. If not, closes the
     /// connection, because the client would otherwise silently miss the topic.
     ///
-    /// Sessions with the same wildcard fill their tables of feeds at the same time. So one more topic can double the
-    /// memory of thousands of sessions.
+    /// The feed tables of all sessions with the same wildcard become full at the same time. So one more topic can make
+    /// thousands of tables double in size.
     func admitFeed(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
         let tableBytes = context.sessions[sessionIndex].feeds.bytesToGrow
         guard tableBytes > Self.smallTableBytes, context.sessions[sessionIndex].feeds[topic] == nil,

@@ -51,7 +51,7 @@ struct TopicFeed {
         if case .reading(let reading) = stage { reading } else { nil }
     }
 
-    /// How many messages can be checked against the selectors before the event loop needs a break. It is at least 1.
+    /// How many messages can be checked against the selectors in one round of work. At least 1.
     var messagesPerRound: Int { max(1, FeedSweeps.feedsPerRound / max(1, selectors?.checkingCost ?? 0)) }
 
     /// Estimates the work of checking and sending `items`, counted in deliveries.

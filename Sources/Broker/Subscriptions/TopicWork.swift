@@ -40,7 +40,7 @@ package final class TopicWork {
         let filters: [TopicFilter]
         let reference: RequestReference
         var topics: LeftTopics
-        /// The units of work for each topic. The removed wildcards count too, because topics are compared with them.
+        /// The units of work for each topic. This includes comparing the topic with the removed wildcards.
         let costPerTopic: Int
     }
 
@@ -90,10 +90,10 @@ package final class TopicWork {
     private var resuming: Set<ConnectionID> = []
     /// The progress of each ``Job/continueActivation`` job.
     private var activations: [ConnectionID: WildcardActivation] = [:]
-    /// The sessions whose rights have changed, and whose access check has not yet covered all the topics they follow.
-    /// The value is the number of the session's last change.
+    /// The sessions whose rights have changed and whose access check is not finished. The value is the number of the
+    /// session's last change (see `lastChange`).
     private var uncheckedSessions: [ConnectionID: UInt64] = [:]
-    /// The number of the last change of any session's rights.
+    /// Counts the changes of rights, across all sessions.
     private var lastChange: UInt64 = 0
     /// For each topic, the value of `lastChange` when the topic's followers were last checked.
     private var checkedTopics: [TopicIndex: UInt64] = [:]
@@ -200,7 +200,7 @@ package final class TopicWork {
     /// Notes that a session's access check has covered all the topics that it follows.
     func markChecked(_ connection: ConnectionID) {
         guard uncheckedSessions.removeValue(forKey: connection) != nil else { return }
-        // Going through a dictionary takes time for its unused capacity too.
+        // Iterating over a dictionary takes time in proportion to its capacity, not its count.
         uncheckedSessions.shrinkIfSparse()
         if uncheckedSessions.isEmpty { checkedTopics = [:] }
     }

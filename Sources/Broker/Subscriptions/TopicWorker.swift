@@ -64,7 +64,7 @@ final class TopicWorker {
         while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
             let (left, cost) = (topicWork.left, leastCost(of: job))
             work(on: job, of: connection, &turn)
-            // Some jobs search no topics, and so have spent nothing. But thousands of them can be queued.
+            // Charge a job even if it searched no topics, because thousands of such jobs can be queued.
             if topicWork.left == left { topicWork.spend(cost, costing: 1) }
         }
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
@@ -192,8 +192,8 @@ final class TopicWorker {
         // Register the subscription now, so that it also covers topics that are created before the subscribe reply is
         // sent.
         let before = subscriptionLifecycle.register(task, sessionIndex, &turn)
-        // Scanning the cursors counts towards the work limit. About 16 cursor entries cost as much as one topic.
-        // So does normalizing the filter, where about 8 bytes outside ASCII cost as much as one topic.
+        // Scanning the cursors and normalizing the filter count towards the work limit. About 16 cursor entries, or 8
+        // non-ASCII bytes of the filter, cost as much as one topic.
         let nonASCIIBytes = task.filter.text.utf8.count { $0 >= 0x80 }
         topicWork.spend(min(task.entryCount / 16 + nonASCIIBytes / 8, topicWork.left))
         topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
@@ -331,7 +331,7 @@ final class TopicWorker {
         topicWork.spend(portion.count)
         for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
         check.followed = followed[portion.endIndex...]
-        // A session's newest check runs before its older ones. So an older check cannot clear the mark too early.
+        // A session's newest check runs first. So an older check cannot mark the session as checked too early.
         if portion.endIndex == followed.endIndex { topicWork.markChecked(context.sessions[sessionIndex].connection) }
         guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
             return portion.endIndex == followed.endIndex ? nil : .checkAccess(check)
@@ -365,7 +365,8 @@ final class TopicWorker {
         _ turn: inout Turn
     ) -> TopicWork.Leaving {
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
-        // Only wildcards that the session really has can affect its topics. Their number of shapes is limited.
+        // Keep only the wildcards that the session has subscribed to. Others cannot affect its topics, and could have
+        // any number of shapes.
         var wildcards: [TopicFilter] = []
         var seen: Set<TopicFilter> = []
         for filter in filters where seen.insert(filter).inserted {

@@ -43,8 +43,8 @@ struct RowDeletionQueue {
     /// The deletion that can read its row next, with its queue index and row key. Nil if there is none, or if it must
     /// wait for an earlier item with the same key.
     ///
-    /// Reads start strictly in queue order. So a row in memory never waits for a read that has not started. Otherwise,
-    /// such rows could use up the limit in ``RowDeletions``, and that read could never start.
+    /// Reads start strictly in queue order. Otherwise, the rows of later deletions could use up the limit in
+    /// ``RowDeletions`` while they wait for an earlier deletion. The earlier deletion could then never read its row.
     var nextReadable: (index: Int, key: String)? {
         guard let index = items.prefix(Self.readLimit).firstIndex(where: { $0.state == .unread }),
             let key = items[index].draft.key, !items[..<index].contains(where: { $0.draft.key == key })

@@ -11,7 +11,7 @@ package struct RowDeletions {
     /// The approximate memory of a delayed publish without its payload.
     private static let overhead = 512
     /// A deletion of up to this many bytes is accepted even above `byteLimit`, if nothing else waits for its table. So
-    /// a client that fills the limit cannot stop all deletions of other users.
+    /// a client that reaches the limit cannot block all deletions by other users.
     private static let smallBytes = 1_024
     /// The maximum of `rowCount`. With the default message size limit, these rows take at most 64 MiB.
     private static let rowLimit = 64

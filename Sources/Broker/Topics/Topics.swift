@@ -33,8 +33,8 @@ package struct Topics {
     /// The topics that have many consumers, none of which takes live messages. Each consumer either reads from the log
     /// or may not read the topic. So new messages need not be offered to them.
     ///
-    /// An entry is valid only while its conditions stay the same. A consumer that catches up removes the entry, and a
-    /// new access policy removes all entries.
+    /// An entry is valid only while its ``ConsumerConditions`` stay the same. It is removed when a consumer catches up.
+    /// All entries are removed when the access policy changes.
     var withoutLiveConsumers: [TopicName: ConsumerConditions] = [:]
 
     package init(deliveredThrough: UInt64 = 0) { self.deliveredThrough = deliveredThrough }

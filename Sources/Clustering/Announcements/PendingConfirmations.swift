@@ -1,6 +1,6 @@
 import DequeModule
 
-/// The event loops' requests to be told when all reachable members have received a change. Oldest first.
+/// Requests from event loops that wait until all reachable cluster members have received a change. Oldest first.
 package struct PendingConfirmations {
     /// The maximum number of requests. They pile up while a member accepts no data, for example because its disk is
     /// full. At the limit, the oldest request is forgotten. That is safe, because a loop stops waiting after 2 s.

@@ -166,7 +166,7 @@ struct LensesAnswer {
         /// Returns the parsed message if it is an object and fits into the rest of the budget.
         mutating func admit(_ message: [UInt8]) -> JSONView? {
             guard message.count <= bytes else { return nil }
-            // Parsing takes time even if the message is not flattened in the end.
+            // Charge the bytes first, because parsing takes time even if the message is not flattened.
             bytes -= message.count
             guard let view = try? JSONView(parsing: message), view.kind == .object else { return nil }
             let count = view.memberCount

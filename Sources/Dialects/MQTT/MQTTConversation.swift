@@ -57,7 +57,8 @@ package final class MQTTConversation: Dialect {
 
     package var hasBufferedInput: Bool { decoder.backlog > 0 }
 
-    /// While packets must wait, the buffer can hold complete ones. They do not count, and reading soon pauses anyway.
+    /// 0 while the handler accepts no packets, because the buffer may then hold complete packets. Reading soon pauses
+    /// in that state, so the buffer cannot grow much.
     package var unfinishedInputBytes: Int { acceptsPackets ? decoder.backlog : 0 }
 
     package var bufferedInputBytes: Int { decoder.backlog }

@@ -28,8 +28,8 @@ struct MQTTSubscriptions {
         /// Whether the client gets the retained messages that match the filter.
         var wantsRetained: Bool { retainHandling == .always || (retainHandling == .ifNew && isNew) }
 
-        /// Applies the options of a repetition of the filter in the same packet. A repetition is never a new
-        /// subscription, and it does not cancel an earlier request for the retained messages.
+        /// Applies the options of a later occurrence of the same filter in the packet. That occurrence never counts as
+        /// a new subscription, and does not cancel an earlier request for the retained messages.
         fileprivate mutating func replaceOptions(with later: MQTTSubscription.Options) {
             options = later
             if later.retainHandling == .always { retainHandling = .always }

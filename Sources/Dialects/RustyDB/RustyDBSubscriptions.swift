@@ -11,7 +11,7 @@ struct RustyDBSubscriptions {
         /// The client-assigned id as raw JSON, exactly as sent (a string keeps its quotes); `nil` for none.
         let id: [UInt8]?
         let topics: [TopicFilter]
-        /// `topics` in sorted order, if there is no id. A client names these topics to end such a subscription.
+        /// `topics` in sorted order. Used only without an id: the client then unsubscribes by naming the topics.
         let sortedTopics: [TopicFilter]
         /// The number of topics for which the subscription is still pending.
         var waiting: Int

@@ -35,8 +35,9 @@ package struct Principal: Equatable, Sendable {
 
     /// Whether both principals are equal, ignoring their ``grants`` and expiry.
     ///
-    /// `==` treats all Unicode spellings of a name as equal. That is safe here. A token's user and groups must be in
-    /// Normalization Form C, so they have only one spelling. Access checks compare roles and topics as `==` does.
+    /// `==` treats all Unicode spellings of a name as equal. That is safe for the user and groups, because a token must
+    /// have them in Normalization Form C. It is safe for roles and topics, because access checks also ignore their
+    /// spelling.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
             && delegatedRights == other.delegatedRights

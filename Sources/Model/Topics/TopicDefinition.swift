@@ -68,7 +68,7 @@ package final class TopicDefinition: Equatable, Sendable {
         retention = other.retention
     }
 
-    /// Whether the user from a token has the name of the topic's owner.
+    /// Whether `user`, a name from a token, is the topic's owner.
     package func hasOwner(_ user: String) -> Bool { isSameName(owner, user) }
 
     /// Whether a group from a token is one of the topic's ``groups``.

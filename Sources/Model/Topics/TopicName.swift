@@ -104,9 +104,9 @@ extension TopicName {
 
         private init(composed: String) { self.composed = composed }
 
-        /// The positions between which all names under this one lie. For `a`, these names start with `a/`.
+        /// The range of positions that holds all names below this one. For `a`, these names start with `a/`.
         package var descendants: (start: Position, end: Position) {
-            // "0" follows "/". Normalization never combines either with the text before it.
+            // "0" is the character after "/" in ASCII. Neither combines with the preceding text when normalized.
             (Position(composed: composed + "/"), Position(composed: composed + "0"))
         }
 

@@ -14,7 +14,7 @@ package struct LoginQueue<Login> {
     /// The maximum number of logins in progress from one address. A login is in progress until its check ends.
     package static var capacityOfAddress: Int { 8 }
 
-    /// How many checks in a row may go to another login than the oldest.
+    /// How many times in a row a newer login may be checked before the oldest one.
     package static var overtakingLimit: Int { 7 }
 
     /// What an address has done recently.
@@ -27,8 +27,8 @@ package struct LoginQueue<Login> {
     /// Ranks are compared by `load`, and then by `attempts`.
     ///
     /// - `load` is the number of the address's recent failures plus its logins in progress.
-    /// - `attempts` is the number of its recent logins. It exposes a busy attacker before any check has failed. It only
-    ///   breaks ties, because an honest client that retries must not fall behind addresses that have failed.
+    /// - `attempts` is the number of its recent logins. This reveals a busy attacker before any check has failed. It
+    ///   only breaks ties, so that an honest client that retries still comes before addresses with failures.
     private typealias Rank = (load: Int, attempts: Int)
 
     /// The waiting logins, oldest first.
@@ -38,7 +38,7 @@ package struct LoginQueue<Login> {
     private var recent: [NetworkAddress?: History] = [:]
     private var older: [NetworkAddress?: History] = [:]
     private var recentSince: MonotonicTime
-    /// How many checks in a row have gone to another login than the oldest.
+    /// How many times in a row a newer login was checked before the oldest one.
     private var overtakings = 0
 
     package init(at now: MonotonicTime) {

@@ -134,7 +134,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .decode(let bytes):
             let count = bytes.withUnsafeReadableBytes { decode($0) }
             input.markDecoded(count)
-            // Decoding adds nothing to the postponed bytes, so leave them out.
+            // Leave out the input that still waits to be decoded, because decoding does not add to it.
             loop.checkMemory(afterReadingFrom: self, holding: input.postponedRequestBytes + decoderBytes)
         case nil: break
         }
@@ -153,8 +153,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
-    /// Ends the session now, unless the event loop has used up its time for processing input, or the client's last
-    /// requests must wait. Returns true if the session was ended.
+    /// Ends the session now, and returns true. Returns false if the client's last requests must wait, or if the event
+    /// loop has used up its time for processing input.
     ///
     /// Ending a session removes all its subscriptions. Without the time check, many sockets that close at once could
     /// stall the loop.
@@ -294,8 +294,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// reconnected already, and such a request would take the consumer away from its new connection.
     ///
     /// Drops nothing if the protocol adapter has buffered input, because that input may be waiting for the consumer.
-    /// Input that has not reached the adapter does not count. MQTT still publishes the messages in it, without a
-    /// consumer (``Dialect/finalRequests()``).
+    /// Input that has not reached the adapter needs no consumer: MQTT publishes its messages through
+    /// ``Dialect/finalRequests()``.
     private func droppingConsumerOpenings(
         from requests: [(connection: ConnectionID, request: Request)]
     ) -> [(connection: ConnectionID, request: Request)] {
@@ -409,7 +409,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Queues the protocol adapter's remaining work behind the postponed requests.
     private func postponeDialectWork() {
-        // Requests that queue up behind this step are new. The arrival of an earlier queue does not apply to them.
+        // This step starts a new queue, so forget the arrival position of the previous queue's requests.
         if !input.hasPostponedRequests { arrival = .max }
         input.postpone(requests: [.step(.yield)])
         scheduleTurn()

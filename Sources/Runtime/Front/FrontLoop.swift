@@ -311,7 +311,7 @@ package final class FrontLoop {
             }
         } while shard.hasBacklog && !shard.isDeliveryHeld && now.monotonic <= end
         isDelivering = false
-        // A waiting input may have restarted the turn, so check the time too.
+        // Running a waiting input may have started a new turn, so also check the original deadline.
         let isOver = turn.end(at: now.monotonic) || now.monotonic > end
         if isOver || isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: isOver) }
         return hadRecords
@@ -365,7 +365,8 @@ package final class FrontLoop {
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
         waitingInputs.append(needing: sequence, bytes: bytes, input)
         shard.holdRecords(after: waitingInputs.nextSequence)
-        // In the middle of an effect, new effects cannot run and pile up. A later call then makes room in the queue.
+        // If this call comes from an effect, new effects cannot run yet and pile up. So stop when there are too many. A
+        // later call then makes room in the queue.
         while waitingInputs.isFull, effects.count < Self.deferredEffects, advanceWaitingInputs() { executeEffects() }
         if !isDeliveryDue { deliver() }
     }

@@ -5,20 +5,20 @@ import Model
 ///
 /// The loop encodes a copy of each message, and hands it to the control plane. The control plane either adds the copy
 /// to the send queue of the other node, which has its own limit, or returns it to the loop. Until then, the copy counts
-/// here. Without this limit, a message for a thousand queue groups would be copied a thousand times at once.
+/// toward this limit. Otherwise, a message for a thousand queue groups would be copied a thousand times at once.
 ///
-/// Each node has one limit for small requests and one for all other messages. So a burst of large messages for one node
-/// holds up neither small requests nor messages for other nodes. All nodes together have a limit too.
+/// Each destination node has one limit for small requests and one for all other messages. So a burst of large messages
+/// for one node holds up neither small requests nor messages for other nodes. There is also a total limit.
 ///
-/// Group messages must stay in order, so small and large ones share a limit. After one is refused, later ones for the
-/// same member are refused too, until the loop has given them all back to their group.
+/// Group messages must stay in order, so small and large ones share a limit. Once a message is refused, later messages
+/// for the same member are refused too. This ends when the loop has returned all refused messages to their group.
 package struct OutgoingPayloads {
     /// The messages that share a limit.
     private struct Lane: Hashable {
         let node: NodeID
         let isForSmallRequests: Bool
 
-        /// The limit for large messages is more than the send queue of one node holds.
+        /// The lane's limit in bytes. For large messages, it exceeds the capacity of a node's send queue.
         var byteLimit: Int { isForSmallRequests ? 16 << 20 : 32 << 20 }
 
         /// The lane is also full when all lanes together hold this many bytes. Small requests have a reserve of 16 MiB.
@@ -58,7 +58,7 @@ package struct OutgoingPayloads {
     private var totalBytes = 0
     /// The part of `bytes` that the pending confirmation covers; nil if no confirmation is pending.
     private var confirmingBytes: [Lane: Int]?
-    /// For each member, the number of refused messages that its group has not got back yet.
+    /// For each member, the number of refused messages that are not yet returned to its group.
     private var refusedCounts: [Member: Int] = [:]
 
     package init() {}

@@ -4,8 +4,8 @@ import Model
 /// Shortens the queue of a ``PresenceInbox`` by removing the events that later events undo or replace. Clients that get
 /// the shorter queue end up with the same members, users and counts.
 ///
-/// A client applies events to the member list that it has received. So two events never cancel each other if a list of
-/// their topic waits between them. Typing events stay as they are, because ``TypingBudget`` limits them.
+/// A client applies events to the member list that it has received. So two events never cancel each other if a member
+/// list of their topic is queued between them. Typing events are kept, because ``TypingBudget`` limits them.
 struct PresenceCompaction {
     /// The queue. A removed item is nil, so that positions do not change.
     private var items: [PresenceInbox.Item?]
@@ -25,7 +25,7 @@ struct PresenceCompaction {
 
     private init(items: [PresenceInbox.Item?]) { self.items = items }
 
-    /// - Parameter subscribers: the subscriber counts that the loop has already applied, without those that are 0.
+    /// - Parameter subscribers: the nonzero subscriber counts that the loop has already applied.
     static func compact(
         _ items: Deque<PresenceInbox.Item>, subscribers: [TopicName: Int]
     ) -> Deque<PresenceInbox.Item> {
@@ -42,9 +42,9 @@ struct PresenceCompaction {
         return event
     }
 
-    /// Pusher clients see users instead of connections. This step cancels a user's arrival against the user's next
-    /// departure. The two can belong to different connections, so the events stay and only their `isNewUser`
-    /// and `departedUser` are cleared.
+    /// Cancels a user's arrival against that user's next departure. Pusher clients see users instead of connections.
+    /// The two events can belong to different connections, so both stay in the queue. Only their `isNewUser` and
+    /// `departedUser` are cleared.
     private mutating func cancelUserChanges() {
         var arrivals: [TopicName: [String: Int]] = [:]
         for position in items.indices {
@@ -86,8 +86,8 @@ struct PresenceCompaction {
         }
     }
 
-    /// Subtracts the removed members from the counts in the remaining events. The count decides whether clients get the
-    /// event or only the number of members, so it must match the events that they get.
+    /// Subtracts the removed members from the member counts in the remaining events. The counts must match the events
+    /// that clients get, because a count decides whether clients get the event or only the number of members.
     private mutating func correctMemberCounts() {
         var hidden: [TopicName: Int] = [:]
         for position in items.indices {
@@ -101,8 +101,8 @@ struct PresenceCompaction {
         }
     }
 
-    /// Keeps only the newest subscriber count of each topic. It moves to the position of the oldest one, so that it
-    /// still comes before the joins of these subscribers. No count remains for a topic that starts and ends at 0.
+    /// Keeps only the newest subscriber count of each topic, at the position of the oldest count. It then still comes
+    /// before the joins of these subscribers. If a topic's count starts and ends at 0, all its counts are removed.
     private mutating func mergeSubscriberCounts(applied: [TopicName: Int]) {
         var oldest: [TopicName: Int] = [:]
         for position in items.indices {

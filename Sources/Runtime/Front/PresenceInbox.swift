@@ -19,7 +19,7 @@ package struct PresenceInbox {
 
     /// How many presence notifications the event loop sends before it pauses to check its sockets.
     private static let portion = 4_096
-    /// A shorter queue is never compacted, so its clients get every event.
+    /// A queue with fewer items than this is never compacted, so clients get every event.
     private static let compactionThreshold = 4_096
     /// The queue is full at this size. Each item counts as one, and so does each member in a list.
     private static let limit = 50_000
@@ -33,8 +33,8 @@ package struct PresenceInbox {
 
     package init() {}
 
-    /// Whether the loop may look up more member lists. A waiting list needs memory, and it keeps the events around it
-    /// from cancelling each other. So a full queue must first send the lists that it has.
+    /// Whether the loop may look up more member lists. A queued list uses memory, and prevents the events around it
+    /// from cancelling each other. So a full queue accepts no new list until it has sent all its lists.
     package var hasRoomForLists: Bool { listCount == 0 || items.count + listedMembers < Self.limit }
 
     package mutating func append(_ item: Item) {
@@ -60,7 +60,7 @@ package struct PresenceInbox {
     /// Removes the events that later events undo or replace. It does so only when the queue is long and has doubled, so
     /// the average work for each event is constant.
     ///
-    /// - Parameter subscribers: the subscriber counts that the loop has already applied, without those that are 0.
+    /// - Parameter subscribers: the nonzero subscriber counts that the loop has already applied.
     package mutating func compactIfLong(subscribers: [TopicName: Int]) {
         guard items.count >= max(Self.compactionThreshold, 2 * lowestCount) else { return }
         items = PresenceCompaction.compact(items, subscribers: subscribers)
@@ -70,9 +70,9 @@ package struct PresenceInbox {
     /// Adds to the number of notices that were sent since the last pause. Returns true when that number first reaches
     /// the batch size. The caller must then pause, so that the event loop can check its sockets.
     ///
-    /// - Parameter time: how long the loop took to find the receivers and to encode their notices. Each microsecond
-    ///   counts as at least one notice, because few notices can still mean much work. For example, an event can have
-    ///   thousands of watchers who may not read it.
+    /// - Parameter time: how long the loop took to find the receivers and to encode their notices. If the number of
+    ///   microseconds exceeds `notices`, it counts instead, because even a few notices can take much work. For example,
+    ///   an event can have thousands of watchers who may not read it.
     package mutating func count(notices: Int, sentIn time: Duration) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += max(notices, Int(min(time, .seconds(1)) / Duration.microseconds(1)))

@@ -3,8 +3,8 @@ import Synchronization
 
 /// Limits the number of requests, replies and cancellations that are queued for one event loop.
 ///
-/// ``PayloadBudget`` does not count small messages. Its refusals also wait for the loop, so they take memory too. At
-/// the limit, this type therefore drops a message without an answer:
+/// ``PayloadBudget`` is not enough: it does not count small messages, and the refusals that it queues use memory too.
+/// So at the limit, this type drops a message instead of refusing it:
 /// - A dropped request times out.
 /// - A dropped cancellation leaves the responder working until the request times out.
 /// - A dropped reply ends its request with an error, so that the requester never gets an answer with a missing part.

@@ -17,7 +17,7 @@ package struct SharedReads {
     ///
     /// - Returns: true if an equal read is in progress. Then do not send this one.
     package mutating func join(_ id: ReadID, _ read: TopicRead) -> Bool {
-        // Only this mode says how recent its result must be. For any other, an earlier result could be out of date.
+        // Only a `.following` read says how recent its result must be. Other reads could get an outdated result.
         guard case .following = read.mode else { return false }
         guard let running = newest[read.topic], running.read == read else {
             newest[read.topic] = (id, read)

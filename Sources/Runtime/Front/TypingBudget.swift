@@ -4,9 +4,9 @@ import Synchronization
 /// Limits the memory of the typing events that wait for one event loop. Clients on other loops and nodes can cause
 /// these events faster than the loop can send them.
 ///
-/// When the budget is used up, the loop skips new typing indicators: it gets neither their start nor their stop. It
-/// always gets the stop of an indicator whose start it got. Otherwise its clients would show the indicator forever.
-/// These stops can exceed the budget, but only by one event for each indicator that is on.
+/// When the budget is used up, both the start and the stop of each new typing indicator are dropped. But if a start was
+/// admitted, its stop is always admitted too. Otherwise, clients would show the indicator forever. These stops can
+/// exceed the budget, but only by one event for each active indicator.
 package final class TypingBudget: Sendable {
     /// The approximate memory of a queued event in bytes, without its names and its state.
     private static let eventOverhead = 256

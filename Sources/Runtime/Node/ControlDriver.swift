@@ -224,8 +224,9 @@ package final class ControlDriver: Sendable {
         post(.confirmAnnouncements(loop: loop, id: id))
     }
 
-    /// Keeps a callback until the confirmation `id` arrives. The control plane forgets old requests without notice
-    /// (``PendingConfirmations``), so their callbacks must go too. The ids are consecutive numbers.
+    /// Keeps a callback until the confirmation `id` arrives. The control plane silently forgets requests beyond the
+    /// limit of ``PendingConfirmations``. The ids are consecutive, so this method drops the callback that is that many
+    /// ids older.
     private func awaitConfirmation(_ id: UInt64, _ confirmed: @escaping @Sendable () -> Void) {
         confirmations.withLock {
             $0[id] = confirmed

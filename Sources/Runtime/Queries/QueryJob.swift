@@ -369,7 +369,7 @@ extension ResultShape {
     var nameBytes: Int { columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize } }
 
     /// The approximate memory that the node needs for the shape, in bytes. The reserved names count twice, because the
-    /// protocol may keep an entry of its own for each name.
+    /// protocol adapter may keep its own entry for each name.
     var memorySize: Int {
         nameBytes + columns.count * MemoryLayout<QueryColumn>.stride + 2 * reservedNames.memorySize
     }

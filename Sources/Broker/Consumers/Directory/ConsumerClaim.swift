@@ -79,8 +79,8 @@ struct ConsumerClaim {
     }
 }
 
-/// Gives each new claim its time. The time is later than that of every claim that this node has received from other
-/// nodes. This is a Lamport clock that follows the wall clock where it can.
+/// Assigns a time to each new claim. That time is later than the time of every claim received from other nodes. This is
+/// a Lamport clock that follows the wall clock where it can.
 ///
 /// The wall clock alone is not enough, because the clocks of nodes differ and two claims can start in the same
 /// millisecond. Three claims could then defeat each other in a circle, and no client would keep the consumer:

@@ -133,8 +133,8 @@ struct CentrifugoSubscriptions {
 /// Commands that are waiting for an earlier `connect` or `subscribe` to finish. Clients send commands without waiting
 /// for replies, so a command can arrive too early to run.
 struct CentrifugoBacklog {
-    /// The waiting commands. Under a topic name are the commands that wait for `subscribe` to that topic. Under nil are
-    /// the commands that wait for `connect`, or for a turn on the event loop.
+    /// The waiting commands, keyed by the topic whose `subscribe` they wait for. The key is nil for commands that wait
+    /// for `connect`, or for a turn on the event loop.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private(set) var bytes = 0

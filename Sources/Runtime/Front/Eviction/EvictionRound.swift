@@ -2,8 +2,8 @@
 /// ``MemoryGuard`` finds the node above its limit. It is complete when every loop has answered.
 ///
 /// A blocked loop can keep a round open for seconds. The connections that caused the shortage may be on that loop, so
-/// it would be unfair to close the largest connections of the other loops. But these must not fill the memory in the
-/// meantime either. So an incomplete round judges connections only by how much they have grown during the round.
+/// it would be unfair to close the largest connections of the other loops. But those connections must not fill the
+/// memory in the meantime. So an incomplete round judges connections only by their growth during the round.
 struct EvictionRound {
     /// A candidate and the index of its event loop.
     typealias Entry = (loop: Int, candidate: EvictionCandidate)
@@ -13,7 +13,7 @@ struct EvictionRound {
     private let isEmergency: Bool
     /// The first and the latest answer of each loop; nil until the loop has answered.
     private var answers: [(first: [EvictionCandidate], latest: [EvictionCandidate])?]
-    /// The loops whose answers were added last. The others may not have closed the connections chosen earlier.
+    /// The loops that answered the latest request. Older answers may list connections that were already chosen.
     private var responsiveLoops: Set<Int> = []
 
     /// - Parameters:
@@ -32,7 +32,7 @@ struct EvictionRound {
     /// The loops that have not answered yet.
     var missingLoops: [Int] { answers.indices.filter { answers[$0] == nil } }
 
-    /// How many bytes the node and its connections may grow by before an incomplete round closes connections.
+    /// How many bytes memory use may grow before an incomplete round closes connections.
     private var allowance: Int { limit / 8 }
 
     /// Whether the node has grown by more than the allowance during the round.
@@ -52,7 +52,7 @@ struct EvictionRound {
         guard isComplete else {
             return chooseByGrowth(among: entries.filter { responsiveLoops.contains($0.loop) }, used: used)
         }
-        // Some answers may be as old as the round. They cannot explain later growth, so leave that to the next round.
+        // Some answers may date from the start of the round. So leave any growth since then to the next round.
         let chosen = EvictionOrder.choose(
             among: entries.map(\.candidate.memory), used: min(used, usedAtStart), limit: limit,
             isEmergency: isEmergency && used > MemoryEmergency(limit: limit).threshold)

@@ -27,8 +27,8 @@ struct EvictionCandidate: Sendable {
 extension FrontLoop {
     /// The approximate memory of an idle connection, in bytes.
     private static let idleBytes = 4_096
-    /// A connection may always use less memory than this for its input, even in a critical emergency. The memory can be
-    /// much more than the input: it includes unused buffer space, and 48 KiB while a message is being decompressed.
+    /// A connection whose input uses less memory than this is never closed for its input, even in a critical emergency.
+    /// The memory includes unused buffer space, and 48 KiB while a message is being decompressed.
     private static let smallInputBytes = 4_096
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
@@ -91,8 +91,8 @@ extension FrontLoop {
             if NIODeadline.now() >= end { break }
         }
         guard rest.isEmpty else { return pause.then { [rest] in self.evict(rest, then: done) } }
-        // Free the memory first, or the guard would close more connections than necessary. Do it without a pause: the
-        // guard ignores this loop until it has answered, so its clients could fill the memory meanwhile.
+        // Free the memory before answering, or the guard would close more connections than necessary. Do not pause: the
+        // guard ignores this loop until it answers, so the loop's clients could fill the memory during a pause.
         freeClosedSessions()
         done()
     }
@@ -134,7 +134,8 @@ extension FrontLoop {
     ///   - byteCount: the memory that the connection's input uses, in bytes.
     ///   - unfinished: how many of these bytes belong to a message whose end has not arrived yet.
     func mustRefuseInput(holding byteCount: Int, unfinished: @autoclosure () -> Int) -> Bool {
-        // Count up to a full read, even if fewer bytes have arrived. Compressed input can grow to many times its size.
+        // Count the memory in use (at most one full read), not the bytes that arrived. Compressed input can grow to
+        // many times its size.
         guard byteCount >= Self.smallInputBytes,
             isInEmergency(afterBuffering: min(byteCount, TransientReceiveAllocator.most)),
             bufferGuard?.isCritical == true || unfinished() >= EvictionOrder.largeBytes

@@ -144,7 +144,7 @@ private struct MemoryWatch {
         if openRound == nil {
             loops.discardAnswers()
         } else if !round.hasGrown(to: used), !round.missingLoops.contains(where: loops.isIdle) {
-            // New estimates would change nothing, and they take time from the loops that still work.
+            // New estimates would change nothing, and would only slow down the loops that are not blocked.
             return true
         }
         round.add(loops.estimate())

@@ -169,7 +169,8 @@ final class BusPort {
         if let stranger = nextToEvict(among: connections) { evict(stranger) }
     }
 
-    /// A frame can only be authenticated when it is complete. Until then, anybody can make the port buffer it.
+    /// Closes unauthenticated connections while they buffer too many bytes. A frame can only be authenticated when it
+    /// is complete, so anybody can make the port buffer one.
     ///
     /// Connections that buffer nothing stay open. Closing them would free no memory, and one of them may be a peer that
     /// is about to send its handshake.
