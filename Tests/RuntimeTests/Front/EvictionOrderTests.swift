@@ -89,6 +89,19 @@ struct EvictionOrderTests {
         #expect(answers == [false, false, true])
     }
 
+    @Test("notices at once if the allocator has reused its free memory, and asks the system for more")
+    func growthAfterReuse() {
+        var heap = 2_000
+        var bufferGuard = BufferGuard(limit: 3_200, heapInUse: { heap })
+        var answers: [Bool] = []
+        for (resident, inUse) in [(3_700, 2_000), (3_900, 3_900)] {
+            heap = inUse
+            let step = BufferGuard.measuringInterval
+            answers.append(bufferGuard.isInEmergency(afterBuffering: step, at: .zero + .seconds(1)) { resident })
+        }
+        #expect(answers == [false, true] && bufferGuard.isCritical)
+    }
+
     @Test("closes nothing if its connections are not the cause")
     func keepsReserve() {
         #expect(EvictionOrder.choose(among: [connection("ann", from: 1, 100)], freeing: 10_000, reserve: 100).isEmpty)

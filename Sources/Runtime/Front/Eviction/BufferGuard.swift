@@ -18,11 +18,15 @@ package struct BufferGuard {
     /// How long a ``MemoryEmergency`` lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to
     /// act.
     package static let emergencyLength: Duration = .seconds(1)
-    /// The shortest time between two measurements of the heap, which are slow.
+    /// Measuring the heap is slow, so a measurement is reused for this long, unless the resident memory changes.
     private static let heapInterval: Duration = .milliseconds(100)
 
     private let heapInUse: () -> Int
     private var nextHeapMeasurement = MonotonicTime.zero
+    /// The resident memory when the heap was last measured, in bytes.
+    private var earlierResident = 0
+    /// The heap is measured again if the resident memory has changed by more than this many bytes.
+    private let residentTolerance: Int
     /// By how many bytes the resident memory exceeded the heap in use, when the heap was last measured.
     private var uncountedBytes = 0
     private var emergency: MemoryEmergency
@@ -37,6 +41,7 @@ package struct BufferGuard {
     ///     the process's resident memory is in use.
     package init(limit: Int, heapInUse: @escaping () -> Int = { .max }) {
         emergency = MemoryEmergency(limit: limit)
+        residentTolerance = limit / 64
         self.heapInUse = heapInUse
     }
 
@@ -66,7 +71,9 @@ package struct BufferGuard {
             nextHeapMeasurement = .zero
             return resident
         }
-        if now >= nextHeapMeasurement {
+        // Growth means that the allocator has probably used up the free memory that `uncountedBytes` stands for.
+        if now >= nextHeapMeasurement || abs(resident - earlierResident) > residentTolerance {
+            earlierResident = resident
             nextHeapMeasurement = now + Self.heapInterval
             uncountedBytes = resident - min(resident, heapInUse())
         }
