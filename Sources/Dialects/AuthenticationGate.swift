@@ -31,8 +31,8 @@ package struct AuthenticationGate: Sendable {
         self.allowed = allowed
     }
 
-    /// Checks whether an unauthenticated client may send this message. If not, returns a request to submit to the
-    /// broker in place of the message. The broker answers that request with the error `authenticationRequired`.
+    /// Checks whether an unauthenticated client may send this message. If not, returns a request that only makes the
+    /// broker reply with `authenticationRequired`. The caller submits that request instead of the message.
     ///
     /// Returns nil if the message is allowed. Also returns nil for a malformed message, so that the protocol handler
     /// can refuse it in the protocol's own format.

@@ -151,7 +151,7 @@ public struct Publication: Sendable {
 
 /// Answers the requests on a topic.
 public struct Responder: Sendable {
-    /// The topic of the requests.
+    /// The topic on which this responder answers requests.
     public let topic: String
     let id: SubscriberID
     let driver: Driver

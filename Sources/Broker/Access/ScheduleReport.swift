@@ -54,8 +54,8 @@ package enum ScheduleReport {
         return MessageHeader(name: generationsHeader, value: writer.bytes)
     }
 
-    /// Whether `report` lists the same generation for each topic as `topics` does. Returns false if one of the topics
-    /// has been deleted and created again since the report was published.
+    /// Whether `report` is about these topics, and not about earlier topics with the same names. A topic gets a new
+    /// generation when it is deleted and created again, so this method compares generations.
     static func isAbout(_ topics: [TopicDefinition], _ report: Message, publishedAt time: HybridTime) -> Bool {
         // Reports from older nodes do not list the generations of their topics. For such a report, just check that
         // every topic was created before the report.

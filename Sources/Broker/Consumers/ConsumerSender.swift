@@ -30,8 +30,10 @@ final class ConsumerSender {
     /// The minimum time between two searches for overdue deliveries.
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
-    /// How long a consumer waits before it catches up, if the loop is overloaded (``DeliveryLag``). Without this wait,
-    /// the consumer could be live again before the topic's next message.
+    /// How long a postponed consumer waits before it reads from the log.
+    ///
+    /// An overloaded loop postpones a consumer: it switches the consumer from live delivery to reading the log
+    /// (``DeliveryLag``). Without this wait, the consumer could catch up and return to live delivery at once.
     private static var postponement: Duration { .milliseconds(100) }
 
     /// Sends a consumer as many messages as its client may receive now, and loads more messages to send.

@@ -119,7 +119,7 @@ package struct TraceEvent: Equatable, Sendable {
         self.message = message
     }
 
-    /// The maximum size of a message in ``data``, in bytes.
+    /// The largest payload that an event includes in ``data``, in bytes. Larger payloads are left out.
     static let dataLimit = 1_024
 }
 

@@ -33,8 +33,10 @@ package struct OrderReports {
         reported.insert(topic.name)
     }
 
-    /// Adds a message to the next report. Call this before updating `topic.heads`, because a new report must start from
-    /// the offsets before the message.
+    /// Adds a message to the next report.
+    ///
+    /// Call this before you advance `topic.heads`. A new report uses `topic.heads` as its starting point, so the heads
+    /// must not include this message yet.
     package mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
         startReport(topic, &turn)
         unsent[topic.name]?.order.append(partition, through: offset)

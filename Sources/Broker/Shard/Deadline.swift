@@ -57,7 +57,8 @@ enum Deadline: Hashable {
     case traces
     /// A request for trace events (``TraceOrder``) expires because it was not renewed.
     case traceOrders
-    /// It is time to check whether clients have read the traced messages. To find out, the shard pings each client. If
-    /// a client does not answer in time, the shard measures how much output is queued for that client.
+    /// It is time to check whether clients have read the traced messages. The shard pings each client, and the pong
+    /// confirms the messages that were sent before the ping. If the pong is late, the shard measures the client's
+    /// queued output.
     case receipts
 }

@@ -22,8 +22,8 @@ package struct Recovered: Sendable {
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []
-    /// For each node, the newest epoch that the log no longer tracks in its indexes. An epoch is one run of a node's
-    /// process.
+    /// The log removes old epochs from its indexes. This is the newest removed epoch of each node. An epoch is one run
+    /// of a node's process.
     package var forgotten: [NodeID: Epoch] = [:]
     /// The number of records in the log.
     package var records = 0

@@ -244,8 +244,9 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// The last offsets of the messages that reached this node before the record that creates their topic. This is
-    /// rare, so the cursor is usually empty.
+    /// The offsets that a new topic has already reached on this node. Usually empty.
+    ///
+    /// Messages can arrive before the record that creates their topic. The cursor then holds their last offsets.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

@@ -84,7 +84,7 @@ package enum RowEvent: String, Sendable {
 
 /// What a publisher wants to do with a row, and the publisher's rights.
 package struct RowDraft: Sendable {
-    /// How the row's readers change.
+    /// Whether the write keeps or replaces the list of who may read the row.
     package enum Readers: Sendable {
         /// The row's readers stay the same. A new row is visible to everybody who may read the table.
         case kept

@@ -726,9 +726,9 @@ package final class FrontLoop {
             ledger.setWildcardCount(reportedWildcardCount)
         }
         if polling.isActive, shard.hasReceivers {
-            // The loop now has subscribers, so stop polling. From now on, new messages must wake the loop. But a
-            // message wakes the loop only if the mailbox was empty. So wake the loop once now, and it will empty its
-            // mailbox.
+            // The loop now has subscribers, so it stops polling and relies on new messages to wake it. A message wakes
+            // the loop only if it arrives in an empty mailbox. The mailbox may not be empty now, so wake the loop once
+            // to empty it.
             polling.stop()
             port.wake()
         }

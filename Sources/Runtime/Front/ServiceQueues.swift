@@ -78,9 +78,8 @@ package struct ServiceQueues {
         return ids
     }
 
-    /// Lets new log reads start in spite of slow ones, which no longer count toward the limit on concurrent reads. Call
-    /// this method at regular intervals. A read can be slow because it waits for a damaged part of the log to be
-    /// repaired.
+    /// Stops counting slow log reads toward the limit on concurrent reads, so that new reads can start. Call this
+    /// method at regular intervals. A read can be slow because it waits for the repair of a damaged part of the log.
     mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
 }
 

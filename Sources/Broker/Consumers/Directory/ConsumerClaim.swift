@@ -82,12 +82,15 @@ struct ConsumerClaim {
 /// Assigns a time to each new claim. That time is later than the time of every claim received from other nodes. This is
 /// a Lamport clock that follows the wall clock where it can.
 ///
-/// The wall clock alone is not enough, because the clocks of nodes differ and two claims can start in the same
-/// millisecond. Three claims could then defeat each other in a circle, and no client would keep the consumer:
+/// When two claims with equal rights compete, the claim with the later time wins. The wall clock alone is not enough
+/// for this, because the clocks of nodes differ and two claims can start in the same millisecond. Three claims could
+/// then defeat each other in a circle, and no client would keep the consumer:
 ///
-/// 1. Claim A beats claim B, and opens the consumer.
-/// 2. Claim C starts afterwards, but with an earlier time than A and B. It takes the consumer away from A's client.
-/// 3. B's inquiry was still on its way. It now arrives, and beats C.
+/// 1. Claim A (time 30) beats claim B (time 20), and opens the consumer.
+/// 2. Claim C starts afterwards, on a node whose clock is behind (time 10). A has finished, so C does not compete with
+///    it, and takes the consumer away from A's client.
+/// 3. B's request for the consumer's record was delayed, and reaches C's node only now. B has the later time, so it
+///    beats C.
 struct ClaimClock {
     private var earliest = WallTime(milliseconds: .min)
 

@@ -124,8 +124,8 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // If `indices` begins with 0, 1, 2 and so on, remove those entries with `removeFirst()`, as if they had
-        // expired.
+        // Entries at the very start of the index go through `removeFirst()`, like expired entries, because it also
+        // advances `droppedThrough`. `leading` counts them: it is 2 for the indices [0, 1, 5].
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
