@@ -76,6 +76,16 @@ package enum PeerMessage: Sendable {
         }
     }
 
+    /// A number that is the same for all parts of one responder's answer; nil for other messages. It is a hash with a
+    /// random key, so a client cannot choose it.
+    package var series: Int? {
+        guard case .reply(let request, _, _, let responder) = self else { return nil }
+        var hasher = Hasher()
+        hasher.combine(request)
+        hasher.combine(responder)
+        return hasher.finalize()
+    }
+
     /// The minimum wire format version that a node needs to decode the peer message.
     package var needs: UInt8 {
         switch self {

@@ -18,10 +18,13 @@ package struct Envelope: Equatable, Sendable {
     /// Whether the message may use the extra queue space that is kept for revoking rights. See
     /// ``ReplicationSettings/reservedPeerMessageBytes``.
     package let mayUseReserve: Bool
+    /// Identifies messages that must arrive without a gap, such as the parts of one answer. If one of them cannot be
+    /// queued, the later ones are returned too.
+    package let series: Int?
 
     package init(
         to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
-        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, _ bytes: [UInt8]
+        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, series: Int? = nil, _ bytes: [UInt8]
     ) {
         self.node = node
         self.loop = loop
@@ -29,6 +32,7 @@ package struct Envelope: Equatable, Sendable {
         self.returnPolicy = returnPolicy
         self.needs = needs
         self.mayUseReserve = mayUseReserve
+        self.series = series
         self.bytes = bytes
     }
 }

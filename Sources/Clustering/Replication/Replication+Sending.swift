@@ -144,11 +144,14 @@ extension Replication {
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
         guard let index = index(of: envelope.node), lanes[index].isReachable,
-            lanes[index].version >= envelope.needs,
+            lanes[index].version >= envelope.needs, envelope.series.map(brokenSeries.contains) != true,
             !lanes[index].isSilent || envelope.returnPolicy == .never,
             envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead,
             lanes[index].peerMessages.append(envelope, limit: settings.peerMessageBytes + reserve)
-        else { return turn.effects.append(.peerMessageReturned(envelope)) }
+        else {
+            if let series = envelope.series { brokenSeries.insert(series) }
+            return turn.effects.append(.peerMessageReturned(envelope))
+        }
         flush(in: &turn)
     }
 

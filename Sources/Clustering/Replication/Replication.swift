@@ -19,6 +19,7 @@ package struct Replication {
     var gaps: MemoryGaps
     var presence: PresenceAnnouncements
     var subscribers = SubscriberCounts()
+    var brokenSeries = BrokenSeries()
     private var replicated: ReplicatedCount
     private var endedRuns = EndedRunAgreement()
     /// The peers that the membership protocol considers alive.

@@ -71,7 +71,7 @@ extension Engine: NodeServices {
         } else {
             let envelope = Envelope(
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
-                mayUseReserve: peerMessage.mayUseReserve, peerMessage.encoded)
+                mayUseReserve: peerMessage.mayUseReserve, series: peerMessage.series, peerMessage.encoded)
             control.post(.peerMessage(envelope))
         }
     }

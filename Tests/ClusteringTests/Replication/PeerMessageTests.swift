@@ -83,6 +83,22 @@ struct PeerMessageTests {
         #expect(bench.right.peerMessages.last == "stop")
     }
 
+    @Test("are returned if an earlier message of their series was returned")
+    func series() {
+        var settings = ReplicationSettings()
+        settings.peerMessageBytes = 8
+        var bench = bench(settings)
+        let right = bench.right.id
+        for (text, series) in [("first", 1), ("too large", 1), ("last", 1), ("ok", 2)] {
+            bench.left.act {
+                $0.route(Envelope(to: right, loop: 0, from: 0, series: series, Array(text.utf8)), in: &$1)
+            }
+        }
+        bench.settle()
+        #expect(bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } == ["too large", "last"])
+        #expect(bench.right.peerMessages == ["first", "ok"])
+    }
+
     @Test("are returned if the peer is unknown, unreachable or too old, or if the buffer is full")
     func lost() {
         var settings = ReplicationSettings()
