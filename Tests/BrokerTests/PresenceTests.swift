@@ -182,7 +182,7 @@ struct PresenceTests {
         #expect(bench.heldPresenceLists?.count == 5)
     }
 
-    @Test("makes observers fetch the list only once a second if the number of members hovers at the limit")
+    @Test("makes observers fetch the list at most twice a second if the number of members hovers at the limit")
     func hovering() {
         let bench = bench { $0.presence.listedMembers = 3 }
         let client = join(bench, 0)
@@ -191,7 +191,7 @@ struct PresenceTests {
         for _ in 0..<10 { bench.tellPresence([member("x3"), .remove(member("x3").key)]) }
         #expect(bench.lines(client) == ["count room 4", "left room x3"])
         bench.wait(.seconds(1))
-        #expect(bench.lines(client) == ["count room 3"])
+        #expect(bench.lines(client) == ["count room 3", "left room x3"])
         bench.tellPresence([.remove(member("x2").key)])
         #expect(bench.lines(client) == ["left room x2"])
     }

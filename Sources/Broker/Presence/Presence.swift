@@ -20,9 +20,9 @@ package struct Presence {
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
     private var earlierObservers = EarlierObservers()
-    /// The member counts that are waiting to be sent. In a topic with many members, clients get the number of members
-    /// instead of an event for each join and leave.
-    private var owedCounts: [TopicName: Int] = [:]
+    /// For each topic, the latest event that its observers have not been sent. In a topic with many members, they get
+    /// the number of members after a delay, instead of an event for each join and leave.
+    private var withheld: [TopicName: PresenceEvent] = [:]
     /// The topics whose member count was sent before its timer fired. The timer is still running.
     private var earlyCounts: Set<TopicName> = []
     /// The connections that receive typing events, in the order in which they subscribed.
@@ -236,18 +236,18 @@ package struct Presence {
         guard let observers = observers[name] else { return }
         // Clients fetch the member list whenever an event follows a member count. So send an early count only once per
         // timer period, and hold back further events until the timer fires.
-        let mustWait = owedCounts[name] != nil && earlyCounts.contains(name)
+        let mustWait = withheld[name] != nil && earlyCounts.contains(name)
         guard event.count <= settings.presence.listedMembers, !mustWait else {
-            if owedCounts.updateValue(event.count, forKey: name) == nil, !earlyCounts.contains(name) {
+            if withheld.updateValue(event, forKey: name) == nil, !earlyCounts.contains(name) {
                 turn.schedule(.presenceCount(name), at: turn.now.monotonic + settings.presence.countDelay)
             }
             return
         }
-        if owedCounts[name] != nil {
+        if withheld[name] != nil {
             // The observers have missed events. Send the count first, so they know that their member lists are
             // outdated.
             earlyCounts.insert(name)
-            sendOwedCount(name, &turn)
+            sendWithheld(name, &turn)
         }
         for connection in observers { turn.emit(.notify(connection, .presence(event))) }
     }
@@ -256,13 +256,15 @@ package struct Presence {
     /// events.
     package mutating func countIsDue(_ name: TopicName, _ turn: inout Turn) {
         earlyCounts.remove(name)
-        sendOwedCount(name, &turn)
+        sendWithheld(name, &turn)
     }
 
-    private mutating func sendOwedCount(_ name: TopicName, _ turn: inout Turn) {
-        guard let count = owedCounts.removeValue(forKey: name) else { return }
+    private mutating func sendWithheld(_ name: TopicName, _ turn: inout Turn) {
+        guard let event = withheld.removeValue(forKey: name) else { return }
         for connection in observers[name] ?? ConnectionList() {
-            turn.emit(.notify(connection, .presenceCount(name, count)))
+            turn.emit(.notify(connection, .presenceCount(name, event.count)))
+            // If the topic is small again, clients need an event. Only that makes them fetch the member list.
+            if event.count <= settings.presence.listedMembers { turn.emit(.notify(connection, .presence(event))) }
         }
     }
 
@@ -398,6 +400,9 @@ package struct Presence {
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
         announceDepartures(from: name, &turn)
+        // The observers of a new topic with this name must not get an event of the old one.
+        let (hadEvent, hadCount) = (withheld.removeValue(forKey: name) != nil, earlyCounts.remove(name) != nil)
+        if hadEvent || hadCount { turn.cancel(.presenceCount(name)) }
     }
 
     /// Sends a topic's queued "member has left" announcements at once, regardless of the rate limit.
