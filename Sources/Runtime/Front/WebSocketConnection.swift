@@ -42,6 +42,8 @@ final class WebSocketConnection: DuplexConnection {
 
     override var unfinishedInputBytes: Int { super.unfinishedInputBytes + assembler.bufferedByteCount }
 
+    override func discardUnfinishedInput() { assembler.stop() }
+
     // MARK: From the client
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {

@@ -229,7 +229,7 @@ package struct MessageAssembler: ~Copyable {
     }
 
     /// Frees the buffers, and makes the assembler ignore all further input.
-    private mutating func stop() {
+    package mutating func stop() {
         isFinished = true
         header = []
         frame = nil
