@@ -19,7 +19,7 @@ package struct Envelope: Equatable, Sendable {
     /// ``ReplicationSettings/reservedPeerMessageBytes``.
     package let mayUseReserve: Bool
     /// Identifies messages that must arrive without a gap, such as the parts of one answer. If one of them cannot be
-    /// queued, the later ones are returned too.
+    /// sent, the later ones are dropped.
     package let series: Int?
 
     package init(

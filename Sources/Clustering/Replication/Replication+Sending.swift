@@ -142,9 +142,10 @@ extension Replication {
     /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or
     /// kept. A kept message is dropped if it is still unsent when the peer is declared dead.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
+        if let series = envelope.series, brokenSeries.contains(series) { return }
         let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
         guard let index = index(of: envelope.node), lanes[index].isReachable,
-            lanes[index].version >= envelope.needs, envelope.series.map(brokenSeries.contains) != true,
+            lanes[index].version >= envelope.needs,
             !lanes[index].isSilent || envelope.returnPolicy == .never,
             envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead,
             lanes[index].peerMessages.append(envelope, limit: settings.peerMessageBytes + reserve)

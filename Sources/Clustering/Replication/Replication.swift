@@ -115,7 +115,7 @@ package struct Replication {
         if !isReachable {
             lanes[index].dropInterest()
             subscribers.forget(peer)
-            lanes[index].peerMessages.removeAll()
+            for series in lanes[index].peerMessages.removeAll() { brokenSeries.insert(series) }
             pulls.end(from: peer)
         }
         confirmAnnouncements(in: &turn)

@@ -83,7 +83,7 @@ struct PeerMessageTests {
         #expect(bench.right.peerMessages.last == "stop")
     }
 
-    @Test("are returned if an earlier message of their series was returned")
+    @Test("are dropped if an earlier message of their series was returned")
     func series() {
         var settings = ReplicationSettings()
         settings.peerMessageBytes = 8
@@ -95,8 +95,27 @@ struct PeerMessageTests {
             }
         }
         bench.settle()
-        #expect(bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } == ["too large", "last"])
+        #expect(bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } == ["too large"])
         #expect(bench.right.peerMessages == ["first", "ok"])
+    }
+
+    @Test("are dropped if an earlier message of their series was dropped while the peer seemed dead")
+    func seriesAfterDeath() {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 2 * LaneFrame.targetBytes
+        var bench = bench(settings)
+        let right = bench.right.id
+        func route(_ text: String, series: Int) {
+            let envelope = Envelope(to: right, loop: 0, from: 0, series: series, Array(text.utf8))
+            bench.left.act { $0.route(envelope, in: &$1) }
+        }
+        // The send window has no room for the last of these messages.
+        for _ in 0..<10 { route(String(repeating: "x", count: LaneFrame.targetBytes), series: 1) }
+        for isReachable in [false, true] { bench.left.act { $0.reachable(right, isReachable, in: &$1) } }
+        route("last", series: 1)
+        route("ok", series: 2)
+        bench.settle()
+        #expect(bench.right.peerMessages.filter { $0.utf8.count < 10 } == ["ok"])
     }
 
     @Test("are returned if the peer is unknown, unreachable or too old, or if the buffer is full")

@@ -1,7 +1,6 @@
 /// Remembers the series of peer messages in which a message could not be sent. See ``Envelope/series``.
 ///
-/// The sending event loop ends such a series when it gets the message back. So it is enough to remember the latest
-/// ones.
+/// A series lasts only as long as its request, so this type remembers only the latest ones.
 struct BrokenSeries {
     /// At least this many series are remembered.
     private static let limit = 16_384

@@ -34,5 +34,11 @@ package struct EnvelopeQueue {
     }
 
     /// Drops all queued messages. Call it when the peer is dead.
-    package mutating func removeAll() { self = EnvelopeQueue() }
+    ///
+    /// - Returns: the ``Envelope/series`` of the dropped messages.
+    @discardableResult
+    package mutating func removeAll() -> [Int] {
+        defer { self = EnvelopeQueue() }
+        return envelopes.compactMap(\.series)
+    }
 }
