@@ -196,6 +196,23 @@ struct PresenceTests {
         #expect(bench.lines(client) == ["left room x2"])
     }
 
+    @Test("does not send an outdated event to an observer that subscribes later")
+    func outdatedEvent() {
+        let bench = bench { $0.presence.listedMembers = 3 }
+        let (first, second) = (bench.open(0), bench.open(1))
+        bench.send(.follow("room", presence: .observer), from: first)
+        bench.settle()
+        bench.tellPresence((1...3).map { member("x\($0)") })
+        for _ in 0..<2 { bench.tellPresence([member("x4"), .remove(member("x4").key)]) }
+        bench.close(first)
+        bench.tellPresence([.remove(member("x3").key)])
+        bench.send(.follow("room", presence: .observer), from: second)
+        bench.settle()
+        _ = bench.lines(second)
+        bench.wait(.seconds(1))
+        #expect(bench.lines(second).isEmpty)
+    }
+
     @Test("tells the others who types, until the message comes, they say so, fall silent or go")
     func typing() {
         let bench = bench()

@@ -233,7 +233,8 @@ package struct Presence {
 
     private mutating func notifyObservers(of event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
-        guard let observers = observers[name] else { return }
+        // This event makes a withheld one outdated, so a later observer must not get that one.
+        guard let observers = observers[name] else { return dropWithheld(name, &turn) }
         // Clients fetch the member list whenever an event follows a member count. So send an early count only once per
         // timer period, and hold back further events until the timer fires.
         let mustWait = withheld[name] != nil && earlyCounts.contains(name)
@@ -257,6 +258,11 @@ package struct Presence {
     package mutating func countIsDue(_ name: TopicName, _ turn: inout Turn) {
         earlyCounts.remove(name)
         sendWithheld(name, &turn)
+    }
+
+    private mutating func dropWithheld(_ name: TopicName, _ turn: inout Turn) {
+        let (hadEvent, hadCount) = (withheld.removeValue(forKey: name) != nil, earlyCounts.remove(name) != nil)
+        if hadEvent || hadCount { turn.cancel(.presenceCount(name)) }
     }
 
     private mutating func sendWithheld(_ name: TopicName, _ turn: inout Turn) {
@@ -401,8 +407,7 @@ package struct Presence {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
         announceDepartures(from: name, &turn)
         // The observers of a new topic with this name must not get an event of the old one.
-        let (hadEvent, hadCount) = (withheld.removeValue(forKey: name) != nil, earlyCounts.remove(name) != nil)
-        if hadEvent || hadCount { turn.cancel(.presenceCount(name)) }
+        dropWithheld(name, &turn)
     }
 
     /// Sends a topic's queued "member has left" announcements at once, regardless of the rate limit.
