@@ -46,5 +46,5 @@ def test_unfinished_messages_do_not_exceed_the_limit_by_much(monkeypatch, tmp_pa
             node.resume()
         eventually("the node has closed half of the connections", lambda: closed(node, "memory") >= COUNT // 2)
         peak_without_code = memory(node, "VmHWM") - memory(node, "RssFile")
-        # The usual peak is 120 to 140% of the limit. Without the check on input, it is 190 to 300%.
+        # The usual peak is 120 to 130% of the limit. Without the check on input, it is 190 to 300%.
         assert peak_without_code < MEMORY * 7 // 4

@@ -144,7 +144,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
-    /// Frees a message whose end has not arrived yet. The connection cannot decode any more input afterwards.
+    /// Frees a WebSocket message whose end has not arrived yet. The connection cannot decode any more input afterwards.
     func discardUnfinishedInput() {}
 
     /// Ends the session, unless the event loop must serve other clients first. Returns whether it ended the session.

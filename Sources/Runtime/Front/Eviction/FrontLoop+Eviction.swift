@@ -192,7 +192,7 @@ extension FrontLoop {
     private func evict(_ client: ClientConnection) {
         counters[.evicted] += 1
         client.discardPostponedWork()
-        // Free this memory now. If thousands of connections close at once, their sessions end only later.
+        // Free what we can now. If thousands of connections close at once, their sessions end only later.
         client.discardUnfinishedInput()
         client.close(code: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         closeSocket(of: client)
