@@ -67,11 +67,35 @@ struct WorkPerInputTests {
         "is the same in a crowd as on a loop where hardly anybody is",
         .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: 0..<shares)
     func constant(share: Int) {
-        let (few, many, rehearsal) = (Crowd(size: 20), Crowd(size: Crowd.full), Crowd(size: 20))
-        for (place, input) in Input.allCases.enumerated() {
+        var suspects = Input.allCases.enumerated().filter { $0.offset % Self.shares == share }.map(\.element)
+        var growths: [Input: Int] = [:]
+        // A key can be unlucky, and collide with many others in a dictionary. A new crowd has other collisions, because
+        // Swift seeds each dictionary with its address. The old crowds stay alive, so that no address is used twice.
+        var crowds: [Crowd] = []
+        while !suspects.isEmpty, crowds.count < 3 {
+            let many = Crowd(size: Crowd.full)
+            crowds.append(many)
+            guard let measured = measure(suspects, in: many) else {
+                return print("instructions are not counted: the system lets no process trace another")
+            }
+            growths = measured.filter { $0.value > Self.allowedGrowth }
+            suspects = Array(growths.keys)
+        }
+        #expect(growths.isEmpty, "these inputs take more instructions among \(Crowd.full): \(growths)")
+    }
+
+    /// Inserting into an array moves the elements behind it, which takes two instructions for each. A scan of all
+    /// elements takes more.
+    private static let allowedGrowth = 8 * Crowd.full
+
+    /// Returns how many more instructions each input takes in `many` than in a small crowd; nil if counting fails.
+    private func measure(_ inputs: [Input], in many: Crowd) -> [Input: Int]? {
+        let (few, rehearsal) = (Crowd(size: 20), Crowd(size: 20))
+        var growths: [Input: Int] = [:]
+        for input in Input.allCases {
             // Swift sets up types and globals at their first use. That work must not be counted.
             rehearsal.takeUncounted(input)
-            guard place % Self.shares == share else {
+            guard inputs.contains(input) else {
                 // Some inputs act on the results of earlier ones.
                 for crowd in [few, many] { crowd.takeUncounted(input) }
                 continue
@@ -79,16 +103,13 @@ struct WorkPerInputTests {
             // Sometimes an array or a dictionary grows during the measurement. So the lowest of several results is
             // compared.
             var growth = Int.max
-            for attempt in 0..<6 where growth > 8 * Crowd.full {
-                guard let alone = few.take(input, attempt), let crowded = many.take(input, attempt) else {
-                    return print("instructions are not counted: the system lets no process trace another")
-                }
+            for attempt in 0..<6 where growth > Self.allowedGrowth {
+                guard let alone = few.take(input, attempt), let crowded = many.take(input, attempt) else { return nil }
                 growth = min(growth, crowded - alone)
             }
-            // Inserting into an array moves the elements behind it, which takes two instructions for each. A scan of
-            // all elements takes more.
-            #expect(growth <= 8 * Crowd.full, "\(input) takes \(growth) instructions more among \(Crowd.full)")
+            growths[input] = growth
         }
+        return growths
     }
 }
 
