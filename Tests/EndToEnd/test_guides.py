@@ -20,13 +20,16 @@ GUIDES = [
 ]  # fmt: skip
 # In these guides, each program prints all its output before the next one starts.
 FINISHED_AT_ONCE = {"ChatRooms"}
+# These guides print both presence events and messages, which can overtake each other.
+IN_ANY_ORDER = {"ChatRooms"}
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```(?:\n\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 
 
 class Reader:
     """A folder in which a reader follows a guide. The clients are installed, and the guide's programs run there."""
 
-    def __init__(self, folder, python_client, addresses):
+    def __init__(self, folder, python_client, addresses, is_ordered=True):
+        self.is_ordered = is_ordered
         self.folder, self.addresses, self.programs = folder, addresses, []
         modules, tools = folder / "node_modules", folder / "bin"
         shutil.copytree(ROOT / "Sources/Clients/JavaScript", modules / "roost-client")
@@ -82,7 +85,10 @@ class Reader:
 
     def finish(self):
         for _, output, expected in self.programs:
-            if expected:
+            if not self.is_ordered:
+                for line in expected:
+                    self._await(output, [line])
+            elif expected:
                 self._await(output, expected)
 
     def end(self):
@@ -100,7 +106,7 @@ def test_a_guide_works(guide, tmp_path, installed):  # noqa: F811
         follow(blocks, Reader(tmp_path, installed, [f"127.0.0.1:{free_port()}"]))
     else:
         with Cluster(3) as nodes:
-            reader = Reader(tmp_path, installed, [node.front for node in nodes])
+            reader = Reader(tmp_path, installed, [node.front for node in nodes], guide not in IN_ANY_ORDER)
 
             def settle():
                 if guide in FINISHED_AT_ONCE:
