@@ -24,29 +24,34 @@ package func dial<Value: Sendable>(
 ) async throws(ConnectFailure) -> Value {
     do {
         let tlsContext = try authorities.map(makeTLSContext)
-        return try await ClientBootstrap(group: group)
-            .connectTimeout(connectTimeout)
-            .channelOption(.tcpOption(.tcp_nodelay), value: 1)
-            .channelInitializer { channel in
-                channel.eventLoop.makeCompletedFuture {
-                    guard let tlsContext else { return }
-                    try channel.pipeline.syncOperations.addHandlers(
-                        NIOSSLClientHandler(context: tlsContext, serverHostname: serverName(host)),
-                        HandshakeObserver(on: channel.eventLoop))
+        let loop = group.any()
+        // Connect from the event loop. Otherwise, the handshake could fail before the callback below is registered.
+        return try await loop.flatSubmit {
+            ClientBootstrap(group: loop)
+                .connectTimeout(connectTimeout)
+                .channelOption(.tcpOption(.tcp_nodelay), value: 1)
+                .channelInitializer { channel in
+                    channel.eventLoop.makeCompletedFuture {
+                        guard let tlsContext else { return }
+                        try channel.pipeline.syncOperations.addHandlers(
+                            NIOSSLClientHandler(context: tlsContext, serverHostname: serverName(host)),
+                            HandshakeObserver(on: channel.eventLoop))
+                    }
                 }
-            }
-            .connect(host: host, port: Int(port))
-            .flatMap { channel in
-                // This closure runs on the channel's event loop. So the loop cannot deliver data before `wrap` has set
-                // up the channel.
-                let secured =
-                    if tlsContext == nil { channel.eventLoop.makeSucceededVoidFuture() } else { handshake(on: channel) }
-                return secured.flatMapThrowing { try wrap(channel) }.flatMapErrorThrowing { error in
-                    channel.close(promise: nil)
-                    throw error
+                .connect(host: host, port: Int(port))
+                .flatMap { channel in
+                    // This closure runs on the channel's event loop. So the loop cannot deliver data before `wrap` has set
+                    // up the channel.
+                    let secured =
+                        if tlsContext == nil { channel.eventLoop.makeSucceededVoidFuture() } else {
+                            handshake(on: channel)
+                        }
+                    return secured.flatMapThrowing { try wrap(channel) }.flatMapErrorThrowing { error in
+                        channel.close(promise: nil)
+                        throw error
+                    }
                 }
-            }
-            .get()
+        }.get()
     } catch {
         throw ConnectFailure(error)
     }
