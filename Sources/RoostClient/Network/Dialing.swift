@@ -40,8 +40,8 @@ package func dial<Value: Sendable>(
                 }
                 .connect(host: host, port: Int(port))
                 .flatMap { channel in
-                    // This closure runs on the channel's event loop. So the loop cannot deliver data before `wrap` has set
-                    // up the channel.
+                    // This closure runs on the channel's event loop. So the loop cannot deliver data before `wrap` has
+                    // set up the channel.
                     let secured =
                         if tlsContext == nil { channel.eventLoop.makeSucceededVoidFuture() } else {
                             handshake(on: channel)
