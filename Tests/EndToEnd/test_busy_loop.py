@@ -258,3 +258,47 @@ def test_a_cheap_request_overtakes_the_end_of_many_large_sessions(node):
 
     # Another thread collects the metrics. On a busy machine, all sessions may end before that thread runs.
     assert any(overtakes() for _ in range(3))
+
+
+def test_a_request_overtakes_a_presence_event_for_many_graphql_subscriptions(node):
+    def twice(*fields):
+        return " ".join(f"{alias}{number}: {field}" for alias in "ab" for number, field in enumerate(fields))
+
+    member = "member { %s }" % twice("user", "node", "connection", "since", "state")
+    query = 'subscription { presence(topic: "room") { count %s } }' % twice("topic", "event", member)
+    ids = [str(number) for number in range(8)]
+
+    def send(wire, *messages):
+        wire.socket.sendall(b"".join(masked(0x81, json.dumps(message).encode()) for message in messages))
+
+    def take(wire, count):
+        frames = []
+        while len(frames) < count:
+            frames += map(json.loads, wire.receive())
+        return frames
+
+    def counts(frames):
+        return sorted((each["id"], each["payload"]["data"]["presence"]["count"]) for each in frames if "id" in each)
+
+    with ExitStack() as stack:
+        stack.enter_context(live(node)).create("room")
+        watchers = []
+        for _ in range(250):
+            wire = stack.enter_context(closing(Wire(node, "/graphql/ws", subprotocol="graphql-transport-ws")))
+            subscriptions = [{"type": "subscribe", "id": each, "payload": {"query": query}} for each in ids]
+            send(wire, {"type": "connection_init"}, *subscriptions)
+            assert counts(take(wire, 1 + len(ids))) == [(each, 0) for each in ids]
+            watchers.append(wire)
+        first, *others, last = watchers
+
+        def overtakes(members):
+            stack.enter_context(closing(Wire(node))).say("subscribe", topicName="room", presence=True)
+            early = take(first, len(ids))
+            send(last, {"type": "ping"})
+            late = take(last, 1 + len(ids))
+            for frames in [early, late, *(take(wire, len(ids)) for wire in others)]:
+                assert counts(frames) == [(each, members) for each in ids]
+            return late[0]["type"] == "pong"
+
+        # On a busy machine, the node may reach the last watcher before this test has sent the ping.
+        assert any(overtakes(members) for members in range(1, 11))

@@ -91,6 +91,21 @@ extension FrontLoop {
     }
 
     private func notify(_ notice: Notice, _ connection: ConnectionID) {
+        switch notice {
+        case .presence, .presenceCount:
+            // Only GraphQL watches presence in additional sessions (branches). Such a session ends with its
+            // subscription, so a postponed notice cannot reach a client that has unsubscribed.
+            if case .branch = sessions.owner(of: connection) { return postponePresence(notice, for: connection) }
+        case .subscriptionEnded:
+            // If the client is congested, this notice waits in its backlog, and the session lives on until then.
+            if case .branch = sessions.owner(of: connection) { dropPostponedPresence(for: connection) }
+        default: break
+        }
+        notifyNow(notice, connection)
+    }
+
+    /// Writes a notice, or adds it to the backlog of a congested client. Does nothing if the session has ended.
+    func notifyNow(_ notice: Notice, _ connection: ConnectionID) {
         guard let client = sessions.owner(of: connection)?.client, client.admit(notice, for: connection) else { return }
         write(notice, to: connection)
     }

@@ -540,14 +540,30 @@ package final class FrontLoop {
         presenceInbox.compactIfLong(subscribers: shard.occupiedTopics)
     }
 
+    /// Sends a presence notice later, so that the loop can pause between such notices. If the session ends first, the
+    /// notice is dropped.
+    func postponePresence(_ notice: Notice, for session: ConnectionID) {
+        // A timer can cause notices too, so `processPresence` may not be running.
+        if presenceInbox.postpone(notice, for: session) { port.run { $0.processPresence() } }
+    }
+
+    /// Drops the postponed presence notices of a session whose subscription has ended.
+    func dropPostponedPresence(for session: ConnectionID) { presenceInbox.dropNotices(for: session) }
+
     private func processPresence() {
-        while let item = presenceInbox.next() {
+        while true {
             let now = settings.clock()
-            switch item {
-            case .event(let event):
-                port.typing.release(event)
-                shard.presenceChanged([event], at: now, into: &effects)
-            case .list(let id, _, let result): shard.presenceListed(id, result, into: &effects)
+            if let (notice, session) = presenceInbox.nextNotice() {
+                deferringEffects { notifyNow(notice, session) }
+            } else if let item = presenceInbox.next() {
+                switch item {
+                case .event(let event):
+                    port.typing.release(event)
+                    shard.presenceChanged([event], at: now, into: &effects)
+                case .list(let id, _, let result): shard.presenceListed(id, result, into: &effects)
+                }
+            } else {
+                break
             }
             let notices = effects.count
             executeEffects()

@@ -7,6 +7,9 @@ import Model
 /// Each event causes one notice for every client that watches the topic's presence, so a burst of joins can cause
 /// millions of notices. The loop sends the notices in batches, and pauses between batches to check its sockets.
 ///
+/// A GraphQL notice is slow to encode, and one event can cause many thousands of them. So these notices wait here too,
+/// and the loop can pause between them. The loop takes no further item until it has sent them all.
+///
 /// Clients can cause events faster than the loop sends them. The queue is then compacted (``PresenceCompaction``), so
 /// that its length depends on the number of members, and not on how often they come and go.
 package struct PresenceInbox {
@@ -25,6 +28,9 @@ package struct PresenceInbox {
     private static let limit = 50_000
 
     private var items = Deque<Item>()
+    private var postponedNotices = Deque<(notice: Notice, session: ConnectionID)>()
+    /// The sessions whose postponed notices must not be sent.
+    private var endedSessions: Set<ConnectionID> = []
     private var sentNotices = 0
     /// The lowest number of items since the last compaction.
     private var lowestCount = 0
@@ -42,10 +48,32 @@ package struct PresenceInbox {
         countList(item, times: 1)
     }
 
-    /// Removes and returns the oldest item. Returns nil if there is none, or if the loop must first pause to check its
-    /// sockets.
+    /// Queues a notice that is slow to encode. Returns true if no other notice is waiting.
+    package mutating func postpone(_ notice: Notice, for session: ConnectionID) -> Bool {
+        postponedNotices.append((notice, session))
+        return postponedNotices.count == 1
+    }
+
+    /// Drops the postponed notices of a session whose subscription has ended.
+    package mutating func dropNotices(for session: ConnectionID) {
+        if !postponedNotices.isEmpty { endedSessions.insert(session) }
+    }
+
+    /// Removes and returns the oldest postponed notice. Returns nil if there is none, or if the loop must first pause
+    /// to check its sockets.
+    package mutating func nextNotice() -> (notice: Notice, session: ConnectionID)? {
+        guard sentNotices < Self.portion else { return nil }
+        defer { if postponedNotices.isEmpty { endedSessions = [] } }
+        while let next = postponedNotices.popFirst() {
+            if !endedSessions.contains(next.session) { return next }
+        }
+        return nil
+    }
+
+    /// Removes and returns the oldest item. Returns nil if there is none, or if the loop must first send postponed
+    /// notices or pause to check its sockets.
     package mutating func next() -> Item? {
-        guard sentNotices < Self.portion, let item = items.popFirst() else { return nil }
+        guard sentNotices < Self.portion, postponedNotices.isEmpty, let item = items.popFirst() else { return nil }
         lowestCount = min(lowestCount, items.count)
         countList(item, times: -1)
         return item

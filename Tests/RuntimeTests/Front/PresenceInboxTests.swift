@@ -163,4 +163,35 @@ struct PresenceInboxTests {
         _ = drain(&inbox, atMost: 1)
         #expect(inbox.hasRoomForLists)
     }
+
+    @Test("drops the postponed notices of a session whose subscription has ended")
+    func endedSubscription() throws {
+        let room = try Room("t")
+        var inbox = PresenceInbox()
+        let (ended, other) = (ConnectionID(index: 1, generation: 1), ConnectionID(index: 2, generation: 1))
+        for session in [ended, other, ended] { _ = inbox.postpone(.presenceCount(room.topic, 1), for: session) }
+        inbox.dropNotices(for: ended)
+        let sessions = (0..<2).map { _ in inbox.nextNotice()?.session }
+        #expect(sessions == [other, nil])
+    }
+
+    @Test("sends postponed notices before the next item, and can pause between them")
+    func postponedNotices() throws {
+        let room = try Room("t")
+        var inbox = PresenceInbox()
+        inbox.append(room.list)
+        let sessions = [1, 2].map { ConnectionID(index: $0, generation: 1) }
+        let areFirst = sessions.map { inbox.postpone(.presenceCount(room.topic, 1), for: $0) }
+        #expect(areFirst == [true, false])
+        for session in sessions {
+            let (item, notice) = (inbox.next(), inbox.nextNotice())
+            #expect(item == nil && notice?.session == session)
+            let mustPause = inbox.count(notices: 0, sentIn: .seconds(1))
+            let duringPause = inbox.nextNotice()
+            #expect(mustPause && duringPause?.session == nil)
+            inbox.endPause()
+        }
+        let item = inbox.next()
+        #expect(item != nil)
+    }
 }
