@@ -2,54 +2,18 @@
 answers gossip, and limits the data that waits for the control plane."""
 
 import contextlib
-import ctypes
-import os
-from pathlib import Path
-
-import pytest
 
 from bystanders import memory
 from cluster import LIMIT, Cluster, eventually, living
 from live import Refused, live
+from node_threads import frozen, loop_threads
 
-PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
-WAIT_FOR_THREADS = 0x40000000  # __WALL
 MEGABYTE = "x" * 1_000_000
-libc = ctypes.CDLL(None, use_errno=True)
 
 
 def control_thread(node):
-    """The control plane runs on the node's oldest event loop. SwiftNIO numbers the loops in their threads' names."""
-    tasks = {(task / "comm").read_text(): task for task in Path(f"/proc/{node.process.pid}/task").iterdir()}
-    return tasks[min(name for name in tasks if name.startswith("NIO-ELT-"))]
-
-
-@contextlib.contextmanager
-def frozen(task):
-    """Stops one thread, at a moment when it waits for events and therefore holds no lock."""
-    thread = int(task.name)
-
-    def system_call():
-        return (task / "syscall").read_text().split()[0]
-
-    def freeze():
-        if "ep_poll" not in (wait := (task / "wchan").read_text()) and "epoll" not in wait:
-            return False
-        waiting_in = system_call()
-        if libc.ptrace(PTRACE_SEIZE, thread, None, None) != 0:
-            pytest.skip("ptrace is not allowed")
-        libc.ptrace(PTRACE_INTERRUPT, thread, None, None)
-        os.waitpid(thread, WAIT_FOR_THREADS)
-        if system_call() == waiting_in:
-            return True
-        libc.ptrace(PTRACE_DETACH, thread, None, None)
-        return False
-
-    eventually("the thread is stopped", freeze)
-    try:
-        yield
-    finally:
-        libc.ptrace(PTRACE_DETACH, thread, None, None)
+    """The control plane runs on the node's oldest event loop."""
+    return loop_threads(node)[0]
 
 
 def test_a_node_stays_alive_while_its_control_plane_is_busy():

@@ -6,8 +6,7 @@ import Synchronization
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class PayloadBudget: Sendable {
     /// Payloads of at most this many bytes are always admitted, so that a flood of large messages does not block small
-    /// ones. `RequestBacklog` limits the number of requests and replies. Small group messages and reports of
-    /// acknowledgement timeouts have no limit while they wait for a blocked loop.
+    /// ones. `RequestBacklog` limits their number.
     private static let freeBytes = 1_024
 
     package enum Outcome: Sendable {
@@ -42,7 +41,8 @@ package final class PayloadBudget: Sendable {
         if bytes > 0 { used.subtract(bytes, ordering: .relaxed) }
     }
 
-    private static func refusal(of message: PeerMessage) -> Outcome? {
+    /// Returns what happens to a message for which the loop has no room; nil if the message cannot be refused.
+    package static func refusal(of message: PeerMessage) -> Outcome? {
         switch message {
         case .reply(let id, _, _, let session), .failed(let id, _, let session):
             return .admitted(.droppedReply(to: id, from: session), reserved: 0)

@@ -16,7 +16,7 @@ package struct FrontPort: Sendable {
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
-    /// Limits the number of requests and replies that other loops have queued for this loop.
+    /// Limits the number of requests, replies and group messages that other loops have queued for this loop.
     private let requests = RequestBacklog()
     /// Limits the total size of the typing events that wait for this loop.
     let typing = TypingBudget()
@@ -96,13 +96,16 @@ package struct FrontPort: Sendable {
     }
 
     /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
-    /// If too much already waits for the loop, the message is dropped (``RequestBacklog``) or refused
-    /// (``PayloadBudget``).
-    package func deliver(_ peerMessage: PeerMessage) {
+    /// If too much already waits for the loop, the message is dropped or refused (``RequestBacklog``,
+    /// ``PayloadBudget``).
+    ///
+    /// - Parameter services: sends the refusal of a group message. The loop cannot do that, because it may be blocked.
+    package func deliver(_ peerMessage: PeerMessage, answeringThrough services: some NodeServices) {
         switch requests.admit(peerMessage) {
         case .counted(let kind): enqueue(peerMessage, countedAs: kind)
         case .exempt: enqueue(peerMessage, countedAs: nil)
         case .dropped: break
+        case .declined(let answer, let node, let sender): services.send(answer, to: node, loop: sender, from: index)
         case .replaced(let failure):
             run { [requests] loop in
                 requests.release(failure: failure)

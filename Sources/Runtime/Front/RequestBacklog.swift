@@ -1,7 +1,8 @@
 import Broker
+import Model
 import Synchronization
 
-/// Limits the number of requests, replies and cancellations that are queued for one event loop.
+/// Limits the number of requests, replies, cancellations and group messages that are queued for one event loop.
 ///
 /// ``PayloadBudget`` is not enough: it does not count small messages, and the refusals that it queues use memory too.
 /// So at the limit, this type drops a message instead of refusing it:
@@ -11,6 +12,12 @@ import Synchronization
 ///
 /// One request can have any number of reply parts. These parts have their own limit, so that they cannot crowd out
 /// requests or answers that have only one part.
+///
+/// Group messages have their own limit too, because a group sends them again after each acknowledgement timeout. They
+/// are never dropped. At the limit, the sender's thread gives them back to their group, which tries again later. The
+/// reports of these timeouts also have their own limit. The loop can do without a report, because it has its own timer
+/// for each message that it has delivered. But until that timer fires, the loop may answer a late acknowledgement with
+/// success, although the group delivers the message again.
 ///
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class RequestBacklog: Sendable {
@@ -22,6 +29,8 @@ package final class RequestBacklog: Sendable {
 
     private let limit: Int
     private let partCount = Atomic(0)
+    private let groupMessageCount = Atomic(0)
+    private let ackTimeoutCount = Atomic(0)
     private let otherCount = Atomic(0)
     /// The answers for which an error is queued. The loop's own pending requests limit their number.
     private let failedAnswers = Mutex<Set<Answer>>([])
@@ -34,6 +43,10 @@ package final class RequestBacklog: Sendable {
         case part
         /// A request, a cancellation, or the reply or error that ends an answer.
         case other
+        /// A message for a member of a queue group or a consumer group.
+        case groupMessage
+        /// A report that a member of a queue group has not acknowledged a message in time.
+        case ackTimeout
     }
 
     package enum Outcome: Sendable {
@@ -44,6 +57,8 @@ package final class RequestBacklog: Sendable {
         case dropped
         /// Queue this error instead of the reply. The loop must pass it to ``RequestBacklog/release(failure:)``.
         case replaced(by: PeerMessage)
+        /// Do not queue the group message. Send `answer` to the loop that runs the group.
+        case declined(answer: PeerMessage, node: NodeID, loop: Int)
     }
 
     package func admit(_ message: PeerMessage) -> Outcome {
@@ -54,6 +69,13 @@ package final class RequestBacklog: Sendable {
             if reserve(kind) { return .counted(as: kind) }
             let isFirst = failedAnswers.withLock { $0.insert(Answer(request: id, responder: session)).inserted }
             return isFirst ? .replaced(by: .droppedReply(to: id, from: session)) : .dropped
+        case .work, .consumer(.assigned):
+            if reserve(.groupMessage) { return .counted(as: .groupMessage) }
+            guard case .declined(let answer, let node, let loop) = PayloadBudget.refusal(of: message) else {
+                return .exempt
+            }
+            return .declined(answer: answer, node: node, loop: loop)
+        case .ackTimedOut: return reserve(.ackTimeout) ? .counted(as: .ackTimeout) : .dropped
         default: return .exempt
         }
     }
@@ -75,6 +97,8 @@ package final class RequestBacklog: Sendable {
     private func add(_ change: Int, to kind: Kind) -> Int {
         switch kind {
         case .part: partCount.add(change, ordering: .relaxed).newValue
+        case .groupMessage: groupMessageCount.add(change, ordering: .relaxed).newValue
+        case .ackTimeout: ackTimeoutCount.add(change, ordering: .relaxed).newValue
         case .other: otherCount.add(change, ordering: .relaxed).newValue
         }
     }

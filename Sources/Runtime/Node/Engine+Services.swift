@@ -67,7 +67,7 @@ extension Engine: NodeServices {
     package func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {
         if node == identity.id {
             // Ignore messages for loops that do not exist.
-            loops[loop]?.deliver(peerMessage)
+            loops[loop]?.deliver(peerMessage, answeringThrough: self)
         } else {
             let envelope = Envelope(
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
@@ -88,11 +88,15 @@ extension Engine: NodeServices {
             if peer != nil, case .instruction(var instruction) = peerMessage {
                 // If a busy loop 0 had to pass the instruction on, later records could reach the other loops first.
                 instruction.isSentToEachLoop = true
-                for port in loops.all { port.deliver(.instruction(instruction)) }
+                for port in loops.all { port.deliver(.instruction(instruction), answeringThrough: self) }
                 return
             }
             let port = loops[loop]
-            if peer == nil { port?.returnUndelivered(peerMessage) } else { port?.deliver(peerMessage) }
+            if peer == nil {
+                port?.returnUndelivered(peerMessage)
+            } else {
+                port?.deliver(peerMessage, answeringThrough: self)
+            }
         } catch {
             logger.warning(
                 "a message from a peer could not be parsed",

@@ -1,0 +1,48 @@
+"""Finds the thread of one of a node's event loops, and blocks it."""
+
+import contextlib
+import ctypes
+import os
+from pathlib import Path
+
+import pytest
+
+from cluster import eventually
+
+PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
+WAIT_FOR_THREADS = 0x40000000  # __WALL
+libc = ctypes.CDLL(None, use_errno=True)
+
+
+def loop_threads(node):
+    """The node's event loops, oldest first. SwiftNIO numbers the loops in their threads' names."""
+    tasks = {(task / "comm").read_text(): task for task in Path(f"/proc/{node.process.pid}/task").iterdir()}
+    return [tasks[name] for name in sorted(tasks) if name.startswith("NIO-ELT-")]
+
+
+@contextlib.contextmanager
+def frozen(task):
+    """Stops one thread, at a moment when it waits for events and therefore holds no lock."""
+    thread = int(task.name)
+
+    def system_call():
+        return (task / "syscall").read_text().split()[0]
+
+    def freeze():
+        if "ep_poll" not in (wait := (task / "wchan").read_text()) and "epoll" not in wait:
+            return False
+        waiting_in = system_call()
+        if libc.ptrace(PTRACE_SEIZE, thread, None, None) != 0:
+            pytest.skip("ptrace is not allowed")
+        libc.ptrace(PTRACE_INTERRUPT, thread, None, None)
+        os.waitpid(thread, WAIT_FOR_THREADS)
+        if system_call() == waiting_in:
+            return True
+        libc.ptrace(PTRACE_DETACH, thread, None, None)
+        return False
+
+    eventually("the thread is stopped", freeze)
+    try:
+        yield
+    finally:
+        libc.ptrace(PTRACE_DETACH, thread, None, None)
