@@ -28,4 +28,14 @@ struct MQTTClosingTests {
         }
         #expect(subscriptions.count == expected)
     }
+
+    @Test("frees an unfinished packet as soon as the node closes the connection")
+    func freesUnfinishedPacket() {
+        let conversation = MQTTConversation(ConversationContext(node: "a", cluster: "c") { time.wall })
+        // The first 4 bytes of a CONNECT with 102 bytes.
+        _ = conversation.steps(forBinary: [0x10, 100, 0, 4])
+        #expect(conversation.heldBytes == 4)
+        _ = conversation.lastMessage(beforeClosingWith: 1013, reason: "the node is short of memory")
+        #expect(conversation.heldBytes == 0)
+    }
 }

@@ -7,6 +7,7 @@ import pytest
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import closed, connection, raise_own_limit, raw, reset
+from mqtt import Packets
 from wire import masked
 
 MEMORY = 96 * MEBIBYTE
@@ -14,6 +15,7 @@ COUNT = 4_000
 # Each connection stays below the 64 KiB at which it counts as large. Together they send 240 MB.
 SIZE = 60_000
 POST = b"POST /api/v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n"
+MQTT = Packets(4).connect() + Packets(4).publish("large", bytes(1_000_000))
 
 
 def websocket(node):
@@ -24,8 +26,8 @@ def websocket(node):
 
 @pytest.mark.parametrize(
     ("connect", "start"),
-    [(websocket, masked(0x81, b" " * 1_000_000)[:SIZE]), (connection, POST.ljust(SIZE))],
-    ids=["websocket", "http"],
+    [(websocket, masked(0x81, b" " * 1_000_000)[:SIZE]), (connection, POST.ljust(SIZE)), (connection, MQTT[:SIZE])],
+    ids=["websocket", "http", "mqtt"],
 )
 def test_unfinished_messages_do_not_exceed_the_limit_by_much(monkeypatch, tmp_path, connect, start):
     if raise_own_limit() < 2 * COUNT:

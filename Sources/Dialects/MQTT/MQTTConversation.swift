@@ -130,6 +130,8 @@ package final class MQTTConversation: Dialect {
 
     package func lastMessage(beforeClosingWith code: UInt16, reason sentence: String) -> [UInt8]? {
         defer { stage = .ended(lastPacket: nil) }
+        // No more packets are handled. Free them now, because the node may be closing the connection to save memory.
+        decoder.discardBacklog()
         if case .ended(let packet) = stage { return packet.flatMap { $0.count <= encoder.packetLimit ? $0 : nil } }
         var reason: MQTTReason = code == 1008 ? .administrativeAction : .unspecified
         if session == nil { reason = .serverUnavailable }

@@ -21,6 +21,9 @@ package struct MQTTDecoder {
         if buffer.isEmpty { buffer = bytes } else { buffer += bytes }
     }
 
+    /// Frees the bytes that are not decoded yet. The stream cannot continue afterwards.
+    mutating func discardBacklog() { (buffer, start) = ([], 0) }
+
     /// Returns the next packet; nil if it has not arrived completely.
     package mutating func next() throws(MQTTFailure) -> MQTTPacket? {
         guard backlog > 0 else { return nil }
