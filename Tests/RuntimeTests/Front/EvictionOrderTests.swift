@@ -76,6 +76,22 @@ struct EvictionOrderTests {
         #expect(answers == [false, false, true, false])
     }
 
+    @Test("extends an emergency for ten seconds while its resident memory is above five quarters of its limit")
+    func emergenciesAboveTheCeiling() {
+        func isCritical(resident: Int, heap: Int) -> [Bool] {
+            var bufferGuard = BufferGuard(limit: 3_200, heapInUse: { heap })
+            let step = BufferGuard.measuringInterval
+            return [1, 3, 10, 12].map { (second: Int) -> Bool in
+                let now = MonotonicTime.zero + .seconds(second)
+                let isInEmergency = bufferGuard.isInEmergency(afterBuffering: step, at: now) { resident }
+                return isInEmergency && bufferGuard.isCritical
+            }
+        }
+        #expect(isCritical(resident: 4_001, heap: 3_700) == [true, true, true, false])
+        #expect(isCritical(resident: 4_000, heap: 3_900) == [true, false, false, false])
+        #expect(isCritical(resident: 4_001, heap: 3_600) == [false, false, false, false])
+    }
+
     @Test("notices at once if the memory grows again after the allocator has returned its free memory")
     func growthAfterTrimming() {
         var heap = 2_000

@@ -12,12 +12,19 @@ import Model
 /// If the memory still grows, the emergency becomes *critical*. The loop then stops smaller allocations too, because
 /// thousands of connections can make them at once. It closes the connections whose input piles up, and the broker
 /// refuses new subscriptions.
+///
+/// An emergency normally ends after a second, and the next one begins only after more growth. A long flood could use
+/// these gaps to raise the memory step by step. So while the resident memory is above ``MemoryEmergency/ceiling``, an
+/// emergency is critical and each measurement extends it, for up to ten seconds.
 package struct BufferGuard {
     /// The loop measures the memory each time it has buffered this many bytes: 1 MiB.
     package static let measuringInterval = 1 << 20
     /// How long a ``MemoryEmergency`` lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to
     /// act.
     package static let emergencyLength: Duration = .seconds(1)
+    /// How long after its start an emergency may be extended. Without this limit, a node whose topics fill the memory
+    /// would stay in an emergency for ever.
+    private static let extensionLimit: Duration = .seconds(10)
     /// Measuring the heap is slow, so a measurement is reused for this long, unless the resident memory changes.
     private static let heapInterval: Duration = .milliseconds(100)
 
@@ -31,8 +38,10 @@ package struct BufferGuard {
     private var uncountedBytes = 0
     private var emergency: MemoryEmergency
     private var emergencyEnd = MonotonicTime.zero
+    /// The time after which the latest emergency is no longer extended.
+    private var extensionEnd = MonotonicTime.zero
     private var unmeasuredBytes = 0
-    /// Whether the last measurement was above ``MemoryEmergency/criticalLevel``. Use it only during an emergency.
+    /// Whether the emergency was critical at the last measurement. Use it only during an emergency.
     package private(set) var isCritical = false
 
     /// - Parameters:
@@ -55,10 +64,14 @@ package struct BufferGuard {
         unmeasuredBytes += byteCount
         if unmeasuredBytes >= Self.measuringInterval {
             unmeasuredBytes = 0
-            let used = usedBytes(resident: measure(), at: now())
-            if emergency.isReached(at: used) { emergencyEnd = now() + Self.emergencyLength }
+            let resident = measure()
+            let used = usedBytes(resident: resident, at: now())
+            let isAboveCeiling = resident > emergency.ceiling
+            let isNew = emergency.isReached(at: used)
+            if isNew { extensionEnd = now() + Self.extensionLimit }
+            if isNew || (isAboveCeiling && now() < extensionEnd) { emergencyEnd = now() + Self.emergencyLength }
             if used <= emergency.threshold { emergencyEnd = .zero }
-            isCritical = used > emergency.criticalLevel
+            isCritical = used > emergency.criticalLevel || isAboveCeiling
         }
         return emergencyEnd > .zero && now() < emergencyEnd
     }

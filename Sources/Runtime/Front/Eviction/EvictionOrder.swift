@@ -100,6 +100,9 @@ package struct MemoryEmergency {
     /// room: by default, the node's container has only a third more memory than the limit.
     var criticalLevel: Int { threshold + limit / 16 }
 
+    /// The memory limit plus a quarter, in bytes. Above this much resident memory, the system may soon kill the node.
+    var ceiling: Int { limit + limit / 4 }
+
     /// Takes a new measurement of the process's memory use, in bytes. Returns true if that measurement starts a new
     /// emergency.
     package mutating func isReached(at used: Int) -> Bool {
