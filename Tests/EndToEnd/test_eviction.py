@@ -69,7 +69,9 @@ def test_the_node_closes_tls_connections_that_fill_its_memory(tmp_path):
     context = secure.authority.context()
 
     def attack(_):
-        return context.wrap_socket(dial(secure.address), server_hostname="127.0.0.1"), UNFINISHED_POST
+        # The first write does the handshake, because the node may close the connection during the handshake too.
+        wire = context.wrap_socket(dial(secure.address), server_hostname="127.0.0.1", do_handshake_on_connect=False)
+        return wire, UNFINISHED_POST
 
     with secure.cluster:
         assert_survives(secure.node, attack)

@@ -123,7 +123,7 @@ extension FrontLoop {
         evict(client)
     }
 
-    /// Closes an HTTP connection if it holds more input than the node has memory for.
+    /// Closes an HTTP or TLS connection if it holds more input than the node has memory for.
     func checkMemory(afterReadingFrom channel: any Channel, holding byteCount: Int, unfinished: Int) {
         if channel.isActive, mustRefuseInput(holding: byteCount, unfinished: unfinished) { evict(channel) }
     }
@@ -134,10 +134,9 @@ extension FrontLoop {
     ///   - byteCount: the memory that the connection's input uses, in bytes.
     ///   - unfinished: how many of these bytes belong to a message whose end has not arrived yet.
     func mustRefuseInput(holding byteCount: Int, unfinished: @autoclosure () -> Int) -> Bool {
-        // Count the memory in use (at most one full read), not the bytes that arrived. Compressed input can grow to
-        // many times its size.
-        guard byteCount >= Self.smallInputBytes,
-            isInEmergency(afterBuffering: min(byteCount, TransientReceiveAllocator.most)),
+        // Count all the memory in use, not the bytes that arrived. One small read of compressed input can grow to a
+        // megabyte.
+        guard byteCount >= Self.smallInputBytes, isInEmergency(afterBuffering: byteCount),
             bufferGuard?.isCritical == true || unfinished() >= EvictionOrder.largeBytes
         else { return false }
         warnAboutMemoryEmergency()

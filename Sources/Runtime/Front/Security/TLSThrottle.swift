@@ -58,6 +58,7 @@ final class TLSThrottle: ChannelDuplexHandler {
     private static let expensiveRead = Duration.microseconds(250)
 
     private let scheduler: HandshakeScheduler
+    private let front: FrontPort
     private let address: NetworkAddress?
     /// Nil once the connection has closed.
     private var context: ChannelHandlerContext?
@@ -81,8 +82,9 @@ final class TLSThrottle: ChannelDuplexHandler {
     /// `maximumPreservedOutboundBufferCapacity` is set.
     private var outputCapacity = 0
 
-    init(scheduler: HandshakeScheduler, address: NetworkAddress?, sniffer: Sniffer) {
+    init(scheduler: HandshakeScheduler, front: FrontPort, address: NetworkAddress?, sniffer: Sniffer) {
         self.scheduler = scheduler
+        self.front = front
         self.address = address
         self.sniffer = sniffer
     }
@@ -104,8 +106,12 @@ final class TLSThrottle: ChannelDuplexHandler {
     private func end() { (context, sniffer, held) = (nil, nil, nil) }
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        let bytes = unwrapInboundIn(data)
+        // Check the memory here, because the later handlers never see a handshake or an unfinished TLS record.
+        let inputBytes = bytes.readableBytes + (sniffer == nil ? 0 : Self.handshakeBytes)
+        front.confined?.checkMemory(afterReadingFrom: context.channel, holding: inputBytes, unfinished: 0)
+        guard isOpen else { return }
         guard sniffer == nil else {
-            let bytes = unwrapInboundIn(data)
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }

@@ -108,7 +108,8 @@ final class ListenerService: Sendable {
         let sniffer = Sniffer(loop: loop, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP)
         sniffer.start(on: socket)
         guard let context = security?.value else { return }
-        let throttle = TLSThrottle(scheduler: loop.handshakes, address: peer?.subscriber, sniffer: sniffer)
+        let throttle = TLSThrottle(
+            scheduler: loop.handshakes, front: front, address: peer?.subscriber, sniffer: sniffer)
         socket.moveToChannel(with: [throttle, NIOSSLServerHandler(context: context), sniffer])
     }
 }
