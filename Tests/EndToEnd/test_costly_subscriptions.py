@@ -32,7 +32,7 @@ def flood_until_postponed(publisher, node):
             publisher.send({"method": "batch", "attributes": {"messages": [many] * 10}})
         publisher.publish(TOPIC, {"last": True, "burst": burst})
     # The publisher does not wait for the other node, which is now far behind.
-    eventually("the node switches subscribers to the log", lambda: node.metric(POSTPONED) > 0, limit=120)
+    eventually("the node switches subscribers to the log", lambda: node.metric(POSTPONED) > 0)
 
 
 @pytest.mark.parametrize("wildcards, connections", [(WILDCARDS, 40), ([], 400)], ids=["many filters", "many clients"])
@@ -40,6 +40,7 @@ def test_subscribers_with_filters_stay_connected_and_miss_nothing(pair, wildcard
     with ExitStack() as stack:
         publisher = stack.enter_context(live(pair[1]))
         publisher.create(TOPIC)
+        pair.await_topic(TOPIC)
         clients = [stack.enter_context(live(pair[0])) for _ in range(connections)]
         for client in clients:
             client.subscribe(TOPIC, filters={"last": True})
@@ -59,6 +60,7 @@ def test_mqtt_subscribers_stay_connected_and_miss_nothing(pair):
     with ExitStack() as stack:
         publisher = stack.enter_context(live(pair[1]))
         publisher.create(TOPIC)
+        pair.await_topic(TOPIC)
         clients = [stack.enter_context(closing(mqtt.Client(pair[0]))) for _ in range(300)]
         for client in clients:
             # With the option No Local, the node serves each client individually.
