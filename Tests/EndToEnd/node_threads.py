@@ -16,7 +16,10 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 def loop_threads(node):
     """The node's event loops, oldest first. SwiftNIO numbers the loops in their threads' names."""
-    tasks = {(task / "comm").read_text(): task for task in Path(f"/proc/{node.process.pid}/task").iterdir()}
+    tasks = {}
+    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # an idle worker thread may end at any time
+            tasks[(task / "comm").read_text()] = task
     return [tasks[name] for name in sorted(tasks) if name.startswith("NIO-ELT-")]
 
 
