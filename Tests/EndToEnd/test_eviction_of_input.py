@@ -39,6 +39,7 @@ def test_unfinished_messages_do_not_exceed_the_limit_by_much(monkeypatch, tmp_pa
         for _ in range(COUNT):
             wires.append(connect(node))
             stack.callback(reset, wires[-1])
+        code_before = memory(node, "RssFile")
         # The input waits in the kernel, so that the node finds all of it at once.
         node.pause()
         try:
@@ -47,6 +48,7 @@ def test_unfinished_messages_do_not_exceed_the_limit_by_much(monkeypatch, tmp_pa
         finally:
             node.resume()
         eventually("the node has closed half of the connections", lambda: closed(node, "memory") >= COUNT // 2)
-        peak_without_code = memory(node, "VmHWM") - memory(node, "RssFile")
+        # The peak includes the program's code. The kernel may have dropped some of that code since the peak.
+        peak_without_code = memory(node, "VmHWM") - max(code_before, memory(node, "RssFile"))
         # The usual peak is 120 to 130% of the limit. Without the check on input, it is 190 to 300%.
         assert peak_without_code < MEMORY * 7 // 4
