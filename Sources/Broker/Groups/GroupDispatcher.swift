@@ -9,12 +9,11 @@ import Model
 /// that this node dispatches, every other message up to ``readThrough`` is settled.
 ///
 /// To save memory, the dispatcher can *unload* its messages. An unloaded message keeps its place in the queue and its
-/// count of attempts, but not its content. The content is *reloaded* from the log when it is needed.
+/// count of attempts, but not its content. The content is *reloaded* from the log when it is needed. For a memory
+/// topic, the log has only the recent history, so the content may be gone by then.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
-    /// Whether the messages can be reloaded from the log. True for a disk topic.
-    private(set) var canReload: Bool
     /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
     /// skipped because another node dispatches it.
     var readThrough: Cursor
@@ -104,18 +103,15 @@ struct GroupDispatcher {
         let deadline: MonotonicTime
     }
 
-    init(key: GroupKey, generation: UInt32, canReload: Bool, readThrough: Cursor, members: LoadBalancer<GroupMember>) {
+    init(key: GroupKey, generation: UInt32, readThrough: Cursor, members: LoadBalancer<GroupMember>) {
         self.key = key
         self.generation = generation
-        self.canReload = canReload
         self.readThrough = readThrough
         self.members = members
     }
 
     /// Enqueues a new message.
     mutating func append(_ work: Work) {
-        // A disk topic can become a memory topic if two nodes have created it at the same time.
-        if work.item?.record.isOfMemory == true { canReload = false }
         fresh.append(work)
         count(work, 1)
     }
@@ -250,7 +246,7 @@ struct GroupDispatcher {
 
     /// Frees the content of all messages, whether they wait or are in flight.
     mutating func unload() {
-        guard canReload, loadedBytes > 0 else { return }
+        guard loadedBytes > 0 else { return }
         for index in again.indices { again[index].item = nil }
         for index in fresh.indices { fresh[index].item = nil }
         for number in Array(inFlight.keys) { inFlight[number]?.work.item = nil }

@@ -59,7 +59,7 @@ package struct QueueGroups {
     /// How many groups have a record in `$groups`. Only groups that use acknowledgements have one.
     package var knownCount: Int { records.count }
 
-    /// The total size of the messages of disk topics that the groups keep in memory.
+    /// The total size of the messages that the groups keep in memory.
     package var loadedBytes: Int { budget.loadedBytes }
 
     /// Describes at most `limit` of this loop's groups. If `topic` is set, describes only the groups of that topic.
@@ -133,8 +133,8 @@ package struct QueueGroups {
     private mutating func startWithoutRecord(_ key: GroupKey, _ topics: Topics) {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: state.definition.generation, canReload: state.definition.durability == .disk,
-            readThrough: state.heads, members: members[key] ?? LoadBalancer(home: location.origin.node))
+            key: key, generation: state.definition.generation, readThrough: state.heads,
+            members: members[key] ?? LoadBalancer(home: location.origin.node))
         dispatchers[existing: key].isCaughtUp = true
         keysOfTopics[key.topic].append(key)
     }
@@ -288,7 +288,7 @@ package struct QueueGroups {
 
     /// Counts a group's loaded messages. Then unloads groups until the loop is within its limit.
     private mutating func limitMemory(after key: GroupKey) {
-        guard dispatchers[key]?.canReload == true else { return }
+        guard dispatchers[key] != nil else { return }
         budget.setLoadedBytes(dispatchers[existing: key].loadedBytes, of: key)
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
     }
@@ -739,8 +739,8 @@ package struct QueueGroups {
         var readThrough = record.start
         for (partition, offset) in record.done.offsets { readThrough.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: record.generation, canReload: topics[key.topic]?.definition.durability == .disk,
-            readThrough: readThrough, members: members[key] ?? LoadBalancer(home: location.origin.node))
+            key: key, generation: record.generation, readThrough: readThrough,
+            members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
         dispatchers[existing: key].isCaughtUp = true

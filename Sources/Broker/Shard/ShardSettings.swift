@@ -215,8 +215,7 @@ package struct ShardSettings: Sendable {
         /// The maximum total size of the messages that a queue group keeps in memory, in bytes; default 1 MiB.
         package var waitingBytes = 1 << 20
         /// The maximum total size of the messages that all queue groups of one event loop keep in memory, in bytes;
-        /// default 32 MiB. Above it, groups unload messages, and later read them from the log again. Applies only to
-        /// disk topics.
+        /// default 32 MiB. Above it, groups unload messages, and later read them from the log again.
         package var memoryBytes = 32 << 20
         /// The maximum number of log reads that the queue groups of one event loop run at once; default 16. A read
         /// stops counting after a second.

@@ -20,10 +20,11 @@ struct QueueGroupsTests {
     }
 
     /// Creates a ledger with the topic, and the topics that a loop knows.
-    private func start() -> (TestLedger, Topics) {
+    private func start(durability: TopicDefinition.Durability = .disk) -> (TestLedger, Topics) {
         let ledger = TestLedger()
         let creation = TopicCreation(
-            name: key.topic, kind: .stream, durability: .disk, owner: "alice", groups: [], settings: TopicSettings())
+            name: key.topic, kind: .stream, durability: durability, owner: "alice", groups: [],
+            settings: TopicSettings())
         guard case .success(let write) = ledger.createTopic(creation) else { preconditionFailure("the topic is new") }
         _ = ledger.drainMailbox()
         var topics = Topics(deliveredThrough: ledger.sequence)
@@ -75,9 +76,11 @@ struct QueueGroupsTests {
         #expect(work(in: turn).map { $0.item.record.message?.offset } == [1, 2, 1, 2])
     }
 
-    @Test("keep their messages within the memory limit, and still fill a member's window")
-    func memory() {
-        let start = start()
+    @Test(
+        "keep their messages within the memory limit, and still fill a member's window",
+        arguments: [TopicDefinition.Durability.disk, .memory])
+    func memory(durability: TopicDefinition.Durability) {
+        let start = start(durability: durability)
         let ledger = start.0
         var topics = start.1
         var settings = ShardSettings()
