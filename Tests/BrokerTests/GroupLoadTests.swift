@@ -201,6 +201,36 @@ extension GroupTests {
         #expect(sent(bench).compactMap { $0.item.record.message?.offset } == [2, 4])
     }
 
+    @Test("of a user with too many entries get two messages at a time, but all of them and in order")
+    func entriesOfUser() {
+        let bench = bench { $0.groups.entriesPerUser = 30 }
+        for name in ["work", "stalled"] { bench.create(name) }
+        bench.tellPresence([far("stalled", of: "stalled", user: "mallory")])
+        for number in 1...30 { bench.publish("stalled", "\(number)") }
+        bench.deliver()
+        #expect(sent(bench).count == 30)
+        let member = join(bench, 0, acknowledges: true, Principal(user: "mallory", roles: ["user"]))
+        bench.tellPresence([far("other", group: "other", user: "bob")])
+        for number in 1...25 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        #expect(sent(bench).count == 25, "the groups of other users are not affected")
+        #expect(member.numbers.count == 2)
+        var pageSizes: [Int] = []
+        for index in 0..<25 where index < member.numbers.count {
+            #expect(member.numbers.count <= index + 2)
+            bench.send(.acknowledge(member.numbers[index]), from: member.client)
+            pageSizes += bench.reads.map(\.read.messageLimit)
+            bench.settle()
+        }
+        #expect(Set(pageSizes) == [8])
+        #expect(given(bench, member) == (1...25).map { "work work A:\($0) \($0) of g attempt 1" })
+        // The stalled group ends, so the user is within the limit again.
+        bench.tellPresence([.remove(PresenceKey(.groupMember, in: topic("stalled"), connection: "stalled"))])
+        for number in 1...10 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        #expect(given(bench, member).count == 10)
+    }
+
     @Test("keep a small group loaded while a large one exceeds the memory limit")
     func largestUnloads() {
         let bench = bench { $0.groups.memoryBytes = 4_000 }

@@ -51,7 +51,8 @@ struct GroupTests {
     }
 
     func far(
-        _ session: String, of name: String = "work", group: String = "g", acknowledges: Bool = false
+        _ session: String, of name: String = "work", group: String = "g", acknowledges: Bool = false,
+        user: String = ""
     ) -> PresenceChange {
         let key = PresenceKey(.groupMember, in: topic(name), connection: session)
         var state = ByteWriter()
@@ -59,7 +60,7 @@ struct GroupTests {
         state.u8(acknowledges ? 1 : 0)
         state.varint(30_000)
         state.string(group)
-        return .set(key, PresenceEntry(user: "", since: WallTime(milliseconds: 1), state: state.bytes))
+        return .set(key, PresenceEntry(user: user, since: WallTime(milliseconds: 1), state: state.bytes))
     }
 
     func records(_ bench: Bench) -> [String] {

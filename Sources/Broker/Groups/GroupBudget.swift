@@ -5,7 +5,32 @@ import Model
 ///
 /// The largest groups unload their messages first, and groups take turns to read. So busy groups can slow down another
 /// group, but cannot stop it.
+///
+/// A group also keeps a small *entry* for each message that waits or is in flight, even if the message is unloaded. The
+/// budget counts these entries for each user. If a user has too many, that user's groups take only a few messages at a
+/// time, and leave the rest in the log.
 struct GroupBudget {
+    /// Identifies the user who is charged for entries. It holds a hash of the name, because a name can be slow to
+    /// compare.
+    struct Account: Hashable {
+        /// The account of the groups that have not sent a message yet.
+        static let nobody = Account(user: nil)
+
+        private let hash: Int?
+
+        init(user: String?) { hash = user?.hashValue }
+    }
+
+    /// How many messages a group may take from its topic.
+    struct Allowance {
+        /// The most messages that may wait for a member.
+        let waiting: Int
+        /// The most messages that may be in flight to one member.
+        let window: Int
+        /// Whether the limits are lower than normal.
+        let isReduced: Bool
+    }
+
     /// The longest time that a read counts toward the limit on concurrent reads. A read can take much longer if it
     /// waits for a repair or for disk space.
     private static let slowRead: Duration = .seconds(1)
@@ -14,6 +39,12 @@ struct GroupBudget {
 
     private let byteLimit: Int
     private let readLimit: Int
+    private let entryLimit: Int
+    private let normalAllowance: Allowance
+    private let reducedAllowance: Allowance
+    /// The entries of each group, and the account that is charged for them. Groups without entries are left out.
+    private var entriesOfGroups: [GroupKey: (account: Account, count: Int)] = [:]
+    private var entriesOfAccounts: [Account: Int] = [:]
     /// The total size of the loaded messages. A message counts once for each group that holds it.
     private(set) var loadedBytes = 0
     /// The size of each group's loaded messages. A group without loaded messages has no entry.
@@ -27,6 +58,29 @@ struct GroupBudget {
     init(settings: ShardSettings.GroupSettings) {
         byteLimit = settings.memoryBytes
         readLimit = settings.concurrentReads
+        entryLimit = settings.entriesPerUser
+        normalAllowance = Allowance(waiting: settings.waiting, window: settings.window, isReduced: false)
+        reducedAllowance = Allowance(
+            waiting: min(settings.waiting, 8), window: min(settings.window, 2), isReduced: true)
+    }
+
+    /// Records how many entries a group has, and charges all of them to `account`.
+    mutating func setEntryCount(_ count: Int, of key: GroupKey, chargedTo account: Account) {
+        let before =
+            count > 0
+            ? entriesOfGroups.updateValue((account, count), forKey: key) : entriesOfGroups.removeValue(forKey: key)
+        if let before { charge(-before.count, to: before.account) }
+        if count > 0 { charge(count, to: account) }
+    }
+
+    private mutating func charge(_ count: Int, to account: Account) {
+        let sum = entriesOfAccounts[account, default: 0] + count
+        entriesOfAccounts[account] = sum > 0 ? sum : nil
+    }
+
+    /// Returns the current limits for a group that is charged to `account`.
+    func allowance(of account: Account) -> Allowance {
+        entriesOfAccounts[account, default: 0] < entryLimit ? normalAllowance : reducedAllowance
     }
 
     private static func sizeClass(of bytes: Int) -> Int { Int.bitWidth - bytes.leadingZeroBitCount }
@@ -56,6 +110,7 @@ struct GroupBudget {
     /// Forgets a group that has ended. Its running reads still count.
     mutating func remove(_ key: GroupKey) {
         setLoadedBytes(0, of: key)
+        setEntryCount(0, of: key, chargedTo: .nobody)
         waitingReaders.remove(key)
     }
 

@@ -45,6 +45,13 @@ struct GroupDispatcher {
     private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
+    /// The account that is charged for the group's entries. It belongs to the user who last got a message.
+    private(set) var account = GroupBudget.Account.nobody
+    /// The highest ``entryCount`` since ``freeSpareCapacity()`` last rebuilt the containers.
+    private var peakEntryCount = 0
+
+    /// The number of messages that the dispatcher tracks, whether they are loaded or not.
+    var entryCount: Int { waitingCount + inFlight.count + exhausted.count }
 
     /// A running read that reloads messages.
     struct Reload {
@@ -206,6 +213,7 @@ struct GroupDispatcher {
             $0.inFlight.insert(number)
             $0.bytes += work.bytes
         }
+        account = members[address.session]?.account ?? account
         loadedBytes += work.loadedBytes
         inFlight[number] = InFlightMessage(work: work, address: address, deadline: deadline)
     }
@@ -252,6 +260,22 @@ struct GroupDispatcher {
         for number in Array(inFlight.keys) { inFlight[number]?.work.item = nil }
         loadedBytes = 0
     }
+
+    /// Rebuilds the containers once three quarters of the entries are gone. A container never shrinks by itself, so an
+    /// idle group would keep the memory of its longest queue.
+    mutating func freeSpareCapacity() {
+        peakEntryCount = max(peakEntryCount, entryCount)
+        guard peakEntryCount > Self.keptCapacity, entryCount <= peakEntryCount / 4 else { return }
+        peakEntryCount = entryCount
+        again = Deque(Array(again))
+        fresh = Deque(Array(fresh))
+        exhausted = exhausted.map { $0 }
+        inFlight = Dictionary(uniqueKeysWithValues: inFlight.map { ($0.key, $0.value) })
+        members.freeSpareCapacity()
+    }
+
+    /// Containers that never held more than this many entries are not worth rebuilding.
+    private static let keptCapacity = 16
 
     /// Keeps an unloaded message that has used up its attempts, until it is reloaded.
     mutating func appendExhausted(_ work: Work) { exhausted.append(work) }

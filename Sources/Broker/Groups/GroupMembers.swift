@@ -47,6 +47,7 @@ package struct GroupMembers {
 /// A member of a group, on any node.
 struct GroupMember: Assignee {
     let address: ConnectionAddress
+    let account: GroupBudget.Account
     /// How long the member has to acknowledge a message.
     var ackTimeout: Duration
     /// The delivery numbers of the member's in-flight messages.
@@ -57,8 +58,9 @@ struct GroupMember: Assignee {
 
     var load: Int { inFlight.count }
 
-    init(address: ConnectionAddress, ackTimeout: Duration) {
+    init(address: ConnectionAddress, user: String, ackTimeout: Duration) {
         self.address = address
+        account = GroupBudget.Account(user: user)
         self.ackTimeout = ackTimeout
     }
 }

@@ -101,7 +101,8 @@ package struct QueueGroups {
         if let key = members.remove(event.key) { removeMember(event.key.connection, of: key, &topics, &turn) }
         guard let announcement, announcement.key.loop(of: location.loops) == location.loop else { return }
         let key = announcement.key
-        let member = GroupMember(address: announcement.address, ackTimeout: announcement.ackTimeout)
+        let member = GroupMember(
+            address: announcement.address, user: event.entry.user, ackTimeout: announcement.ackTimeout)
         members.insert(member, of: key, announcedAs: event.key)
         if dispatchers[key] == nil {
             // A group with acknowledgements is not started here. It starts when its record arrives in `$groups`.
@@ -175,7 +176,7 @@ package struct QueueGroups {
         for key in keys where dispatchers[existing: key].isCaughtUp {
             // If the group has no members or its queue is full, do not queue the message. The group reads it from the
             // log later.
-            if dispatchers[existing: key].members.isEmpty || dispatchers[existing: key].isFull(waitingLimits) {
+            if dispatchers[existing: key].members.isEmpty || isFull(key) {
                 fallBehind(key, after: item.sequence - 1, &topics)
             } else {
                 enqueue(item, message, of: key, &turn)
@@ -184,7 +185,14 @@ package struct QueueGroups {
         }
     }
 
-    private var waitingLimits: (messages: Int, bytes: Int) { (settings.groups.waiting, settings.groups.waitingBytes) }
+    private func allowance(of key: GroupKey) -> GroupBudget.Allowance {
+        budget.allowance(of: dispatchers[existing: key].account)
+    }
+
+    /// Whether a group's queue is full. Pass 2 for `share` to ask whether it is half full.
+    private func isFull(_ key: GroupKey, share: Int = 1) -> Bool {
+        dispatchers[existing: key].isFull((allowance(of: key).waiting, settings.groups.waitingBytes), share: share)
+    }
 
     private mutating func enqueue(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
         let partition = item.record.partition(of: message)
@@ -216,12 +224,16 @@ package struct QueueGroups {
     /// caught up.
     private mutating func continueReading(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard let dispatcher = dispatchers[key], !dispatcher.isCaughtUp, dispatcher.read == nil,
-            !dispatcher.members.isEmpty, !dispatcher.isFull(waitingLimits, share: 2),
+            !dispatcher.members.isEmpty, !isFull(key, share: 2),
             let topic = topics.index(of: key.topic)
         else { return }
         let state = topics[topic]
         if dispatcher.after < state.lastSequence, !state.isCovered(by: dispatcher.readThrough) {
-            guard let recent = state.recent.after(dispatcher.after) else {
+            let allowed = allowance(of: key)
+            // The recent messages are enqueued all at once. If the group may not take that many, it reads from the log.
+            guard let recent = state.recent.after(dispatcher.after),
+                !allowed.isReduced || recent.count <= allowed.waiting
+            else {
                 guard let id = beginRead(for: key, &turn) else { return }
                 dispatchers[existing: key].read = id
                 let mode = TopicRead.Mode.following(
@@ -231,8 +243,7 @@ package struct QueueGroups {
                         id,
                         TopicRead(
                             topic: key.topic, generation: dispatcher.generation, mode: mode,
-                            messageLimit: settings.groups.waiting, byteLimit: settings.reads.pageBytes, isForGroup: true
-                        )))
+                            messageLimit: allowed.waiting, byteLimit: settings.reads.pageBytes, isForGroup: true)))
             }
             for item in recent {
                 if let message = item.record.message { enqueue(item, message, of: key, &turn) }
@@ -286,9 +297,12 @@ package struct QueueGroups {
 
     // MARK: Limiting memory
 
-    /// Counts a group's loaded messages. Then unloads groups until the loop is within its limit.
+    /// Counts a group's entries and loaded messages. Then unloads groups until the loop is within its limit.
     private mutating func limitMemory(after key: GroupKey) {
         guard dispatchers[key] != nil else { return }
+        dispatchers[existing: key].freeSpareCapacity()
+        budget.setEntryCount(
+            dispatchers[existing: key].entryCount, of: key, chargedTo: dispatchers[existing: key].account)
         budget.setLoadedBytes(dispatchers[existing: key].loadedBytes, of: key)
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
     }
@@ -353,7 +367,7 @@ package struct QueueGroups {
                 noteProgress(of: key, &turn)
                 continue
             }
-            let limits = (messages: settings.groups.window, bytes: settings.groups.windowBytes)
+            let limits = (messages: allowance(of: key).window, bytes: settings.groups.windowBytes)
             guard
                 let address = dispatchers[existing: key].chooseMember(
                     for: work, within: limits, avoiding: unreachable, at: turn.now.monotonic)

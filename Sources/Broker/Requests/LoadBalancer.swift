@@ -61,6 +61,12 @@ struct LoadBalancer<Member: Assignee> {
         }
     }
 
+    /// Frees the memory that the balancer needed while its members had a higher load.
+    mutating func freeSpareCapacity() {
+        near.freeSpareCapacity()
+        far.freeSpareCapacity()
+    }
+
     private func isEligible(_ member: Member) -> Bool { !member.isResting && !avoided.contains(member.address.node) }
 
     /// Applies `change` to a member. If this changes the member's load, the member is placed behind the others that
@@ -132,6 +138,11 @@ private struct Ranks {
             levels = []
             lowest = 0
         }
+    }
+
+    mutating func freeSpareCapacity() {
+        guard let highest = levels.lastIndex(where: { !$0.isEmpty }) else { return }
+        levels = levels[...highest].map { $0.isEmpty ? ArrivalList() : $0 }
     }
 
     func first(below limit: Int, where accepts: (String) -> Bool) -> String? {

@@ -217,6 +217,9 @@ package struct ShardSettings: Sendable {
         /// The maximum total size of the messages that all queue groups of one event loop keep in memory, in bytes;
         /// default 32 MiB. Above it, groups unload messages, and later read them from the log again.
         package var memoryBytes = 32 << 20
+        /// How many messages the queue groups of one user may track on one event loop, waiting or in flight; default
+        /// 32,768. From then on, ``waiting`` drops to 8 and ``window`` to 2 for these groups.
+        package var entriesPerUser = 32_768
         /// The maximum number of log reads that the queue groups of one event loop run at once; default 16. A read
         /// stops counting after a second.
         package var concurrentReads = 16
