@@ -8,7 +8,7 @@ import Journal
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
 ///
 /// The limits on stored consumers also depend on the memory, but consumers have no share of their own. They use memory
-/// that the other kinds leave free.
+/// that the other kinds leave free. The same goes for the messages that queue groups and consumer groups keep.
 package struct MemoryShares {
     /// How many bytes of memory one topic uses. This assumes a name of typical length, a few messages, and a node with
     /// one event loop.
@@ -23,6 +23,8 @@ package struct MemoryShares {
     /// The node allows one stored consumer for this many bytes of its memory. A consumer needs only a fraction of that,
     /// even if it grows to the 4 KiB that it may always save.
     private static let bytesPerConsumer = 20 << 10
+    /// A user's queue groups may track one message for this many bytes of ``groupBytes``.
+    private static let bytesPerGroupEntry = 1 << 10
 
     /// The hard limit on the number of topics: ``ShardSettings/TopicLimits/ceiling``.
     package let topicCeiling: Int
@@ -40,6 +42,12 @@ package struct MemoryShares {
     package let consumers: Int
     /// The memory for the contents of stored consumers: ``ShardSettings/ConsumerSettings/bytes``.
     package let consumerBytes: Int
+    /// The memory for the messages of groups on each event loop: ``ShardSettings/GroupSettings/memoryBytes`` and
+    /// ``ShardSettings/ConsumerSettings/groupMessageBytes``.
+    package let groupBytes: Int
+    /// The most messages that one user's queue groups track on each event loop:
+    /// ``ShardSettings/GroupSettings/entriesPerUser``.
+    package let groupEntries: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -59,6 +67,10 @@ package struct MemoryShares {
         deletedNameBytes = max(bytes / 32, 4 << 20)
         consumers = min(ShardSettings().consumers.limit, bytes / Self.bytesPerConsumer)
         consumerBytes = min(ShardSettings().consumers.bytes, bytes / 4)
+        // Allow at least 4 MiB, so that a single busy group fits.
+        groupBytes = min(ShardSettings().groups.memoryBytes, max(bytes / 8 / loops, 4 << 20))
+        // Allow at least 256 full windows. Above this limit, members get only 2 messages at a time.
+        groupEntries = max(groupBytes / Self.bytesPerGroupEntry, 16_384)
     }
 }
 

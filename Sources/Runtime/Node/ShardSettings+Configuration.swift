@@ -9,6 +9,8 @@ extension ShardSettings {
         if let shares = configuration.memoryShares {
             (topics.limit, topics.ceiling) = (shares.topics, shares.topicCeiling)
             (consumers.limit, consumers.bytes) = (shares.consumers, shares.consumerBytes)
+            (groups.memoryBytes, groups.entriesPerUser) = (shares.groupBytes, shares.groupEntries)
+            consumers.groupMessageBytes = shares.groupBytes
         }
         connections.subscriptions = configuration.limits.subscriptions
         requestsPerSecond = configuration.limits.requestsPerSecond

@@ -16,6 +16,13 @@ struct MemorySharesTests {
         #expect(shares.map(\.consumerBytes) == [128 << 20, 256 << 20])
     }
 
+    @Test("divides the memory of groups among the event loops")
+    func groups() {
+        let shares = [32 << 20, 512 << 20, 8 << 30].map { MemoryShares(bytes: $0, loops: 8) }
+        #expect(shares.map(\.groupBytes) == [4 << 20, 8 << 20, 32 << 20])
+        #expect(shares.map(\.groupEntries) == [16_384, 16_384, 32_768])
+    }
+
     @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
     func small(loops: Int) {
         let shares = MemoryShares(bytes: 32 << 20, loops: loops)
