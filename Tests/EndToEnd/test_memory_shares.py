@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from bystanders import MEBIBYTE
+from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from live import Refused, live
 from tokens import auth_flags, token
@@ -18,9 +18,9 @@ BATCH = 500
 
 @pytest.fixture
 def node(request, tmp_path, monkeypatch):
-    memory = getattr(request, "param", MEMORY)
+    limit = getattr(request, "param", MEMORY)
     monkeypatch.setenv("ROOST_LOOPS", "1")
-    with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {memory}}}\n"), token=ROOT) as cluster:
+    with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {limit}}}\n"), token=ROOT) as cluster:
         yield cluster[0]
 
 
@@ -81,3 +81,19 @@ def test_stored_messages_cannot_fill_the_memory(node):
         for topic in topics[1:]:
             eve.ask("destroy-topic", topicName=topic)
         eventually("the index has room again", lambda: accepts(eve, topics[0]))
+
+
+@pytest.mark.parametrize("node", [2 * MEMORY], indirect=True)
+def test_queue_groups_on_memory_topics_cannot_fill_the_memory(node):
+    """The member does not read, so 324 MB of messages wait for it."""
+    topics = [f"jobs-{number}" for number in range(180)]
+    with closing(Wire(node, token=EVE)) as publisher, closing(Wire(node, token=EVE, buffer=4_096)) as member:
+        for topic in topics:
+            publisher.say("create-topic", id="create", topicName=topic, durability="memory")
+            publisher.answer("create")
+            member.say("subscribe", id="join", topicName=topic, group="g")
+            member.answer("join")
+        for topic in 2 * topics:
+            publisher.say("publish", id="publish", topicName=topic, message="x" * 900_000)
+            publisher.answer("publish")
+            assert memory(node) < 2 * MEMORY
