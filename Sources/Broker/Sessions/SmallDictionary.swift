@@ -1,3 +1,5 @@
+import Model
+
 /// A dictionary that stores its first entry without a memory allocation.
 ///
 /// Most clients subscribe to one topic. A standard dictionary with one entry would use more memory than the rest of the
@@ -58,16 +60,5 @@ struct SmallDictionary<Key: Hashable, Value> {
         let removed = self[key]
         if removed != nil { self[key] = nil }
         return removed
-    }
-}
-
-extension Dictionary {
-    /// Shrinks the dictionary if less than an eighth of its capacity is in use.
-    ///
-    /// Swift dictionaries keep their capacity when entries are removed, so a client could otherwise tie up memory
-    /// beyond its limits. Shrinking copies the entries, but is rare enough to be cheap on average.
-    mutating func shrinkIfSparse() {
-        guard capacity > 16, count < capacity / 8 else { return }
-        self = Dictionary(lazy.map { ($0.key, $0.value) }) { first, _ in first }
     }
 }

@@ -35,6 +35,7 @@ package struct FilterTree<Value> {
         set {
             if let name = filter.exact {
                 exact[name] = newValue
+                exact.shrinkIfSparse()
             } else if let newValue {
                 if root.update(newValue, of: filter, at: 0) { wildcardCount += 1 }
             } else if root.remove(filter, at: 0) {
@@ -180,8 +181,8 @@ package struct FilterTree<Value> {
                 sharedLevels = levels
             }
             if isEmpty { sharedLevels = [] }
-            filters.shrinkIfSparse()
-            children.shrinkIfSparse()
+            filters.releaseSpareCapacity()
+            children.releaseSpareCapacity()
         }
 
         func hasMatch(
@@ -205,8 +206,9 @@ package struct FilterTree<Value> {
 }
 
 extension Dictionary {
-    /// Moves the entries to smaller storage if most of it is unused. A dictionary never does this by itself.
-    fileprivate mutating func shrinkIfSparse() {
+    /// Moves the entries to smaller storage if most of it is unused. Unlike ``shrinkIfSparse()``, this also shrinks
+    /// small dictionaries, because a tree has many of them.
+    fileprivate mutating func releaseSpareCapacity() {
         guard capacity > 4 * (count + 1) else { return }
         self = Dictionary(uniqueKeysWithValues: map { ($0.key, $0.value) })
     }
