@@ -13,6 +13,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The compressed blocks, each with the numbers of the elements that it holds. Unlike an index, an element's number
     /// stays the same when the first element is removed. The number is the index plus `packed.lowerBound`.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
+    private var peak = PeakCount()
     /// The numbers of the list's compressed elements. An element's number is its index plus the start of this range.
     /// Removing the first element advances the start, even if the first block still stores that element.
     private var packed = 0..<0
@@ -60,7 +61,10 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         guard !packed.isEmpty else { return tail.removeFirst() }
         let element = self[0]
         packed = packed.dropFirst()
-        if blocks[0].numbers.upperBound == packed.lowerBound { blocks.removeFirst() }
+        if blocks[0].numbers.upperBound == packed.lowerBound {
+            blocks.removeFirst()
+            peak.shrinkIfSparse(&blocks, keeping: 4)
+        }
         return element
     }
 

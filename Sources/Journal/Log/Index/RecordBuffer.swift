@@ -8,6 +8,7 @@ struct RecordBuffer: Sendable {
 
     // Only the sequence number and the record are stored, because a whole `Sequenced` value needs much more memory.
     private var storage = Deque<(sequence: UInt64, record: Record)>()
+    private var peak = PeakCount()
     private(set) var bytes = 0
     /// The user who owns the topic, if this is the ring buffer of a memory topic. ``RingUsage`` charges the buffer's
     /// memory to this user.
@@ -32,6 +33,7 @@ struct RecordBuffer: Sendable {
     /// Removes the oldest record. Returns its sequence number and the number of bytes freed.
     mutating func removeFirst() -> (sequence: UInt64, cost: Int) {
         let (sequence, record) = storage.removeFirst()
+        peak.shrinkIfSparse(&storage, keeping: 4)
         let cost = Self.cost(of: record)
         bytes -= cost
         return (sequence, cost)

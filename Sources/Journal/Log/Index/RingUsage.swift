@@ -1,4 +1,5 @@
 import DequeModule
+import Model
 
 /// Tracks the memory used by the ring buffers of all memory topics, and chooses which message to drop when the total
 /// exceeds the limit.
@@ -22,12 +23,18 @@ package struct RingUsage: Sendable {
         var bytes = 0
         /// The messages in this user's topics, oldest first. They are also in the combined list of all users' messages.
         var arrivals = Deque<Arrival>()
+        var peak = PeakCount()
 
         /// Adds a message to this account, and adds `change` to the account's size in bytes. Returns the new size.
         mutating func append(_ arrival: Arrival, change: Int) -> Int {
             arrivals.append(arrival)
             bytes += change
             return bytes
+        }
+
+        mutating func popFirst() -> Arrival? {
+            defer { peak.shrinkIfSparse(&arrivals) }
+            return arrivals.popFirst()
         }
     }
 
@@ -80,10 +87,10 @@ package struct RingUsage: Sendable {
     /// If the ring buffers use more than the limit, removes and returns the entry of the next message to drop.
     package mutating func popExcess() -> Arrival? {
         guard bytes > limit else { return nil }
-        if let owner = largestOwner, let oldest = accounts[owner]?.arrivals.popFirst() { return oldest }
+        if let owner = largestOwner, let oldest = accounts[owner]?.popFirst() { return oldest }
         guard let oldest = arrivals.popFirst() else { return nil }
         if accounts[oldest.owner]?.arrivals.first?.sequence == oldest.sequence {
-            _ = accounts[oldest.owner]?.arrivals.popFirst()
+            _ = accounts[oldest.owner]?.popFirst()
         }
         return oldest
     }

@@ -70,7 +70,8 @@ struct RowIndex: Sendable {
     mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }
-        for sequence in ready.keys { superseded[sequence] = nil }
+        // Build a new dictionary. Removing the entries would leave every table with the capacity of its busiest moment.
+        superseded = superseded.filter { $0.value.by > through }
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 

@@ -1,3 +1,5 @@
+import Model
+
 /// An array that stores its first element without a memory allocation.
 struct SmallArray<Element: Sendable>: RandomAccessCollection, Sendable {
     private var others: [Element] = []
@@ -26,7 +28,10 @@ struct SmallArray<Element: Sendable>: RandomAccessCollection, Sendable {
     }
 
     mutating func removeFirst() -> Element {
-        defer { first = others.isEmpty ? nil : others.removeFirst() }
+        defer {
+            first = others.isEmpty ? nil : others.removeFirst()
+            others.shrinkIfSparse()
+        }
         return first!
     }
 }

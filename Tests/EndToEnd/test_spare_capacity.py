@@ -1,0 +1,46 @@
+"""A table gives back its memory when the old versions of its rows are gone."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from bystanders import MEBIBYTE
+from cluster import eventually
+from test_allocations import counting_node, needs_compiler
+from tokens import auth_flags, token
+from wire import Wire, masked
+
+ROOT = token("root", ["admin"])
+TOPICS, MESSAGES = 100, 1_000
+
+pytestmark = needs_compiler
+
+
+@pytest.fixture
+def counted(tmp_path, monkeypatch):
+    """A connection to a node, and a function that returns the bytes that the node has allocated."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with counting_node(tmp_path, *auth_flags(tmp_path), token=ROOT) as (node, counts), closing(Wire(node, token=ROOT)) as wire:
+        yield wire, lambda: counts().bytes_in_use
+
+
+def fill_topics(wire, prefix, settings, **attributes):
+    """Creates topics with these settings, and publishes to one after the other."""
+    for number in range(TOPICS):
+        topic = f"{prefix}-{number}"
+        wire.say("create-topic", id="create", topicName=topic, **settings)
+        wire.answer("create")
+        request = {"method": "publish", "attributes": {"topicName": topic, "message": 1, **attributes}}
+        wire.socket.sendall(masked(0x81, json.dumps(request).encode()) * (MESSAGES - 1))
+        wire.say("publish", id="last", **request["attributes"])
+        wire.answer("last")
+
+
+def test_a_table_frees_the_memory_of_overwritten_rows(counted):
+    wire, allocated = counted
+    fill_topics(wire, "fills-the-caches", {})
+    before = allocated()
+    fill_topics(wire, "table", {"kind": "table"}, key="row")
+    # The node drops old versions of rows every 10 seconds.
+    eventually("the memory is free again", lambda: allocated() - before < 2 * MEBIBYTE, limit=40)
