@@ -346,7 +346,11 @@ final class ConsumerLifecycle {
             }
             budget -= 1
         }
-        guard !consumer.steps.isEmpty else { return }
+        guard !consumer.steps.isEmpty else {
+            // An empty queue would keep the capacity that the longest command needed.
+            consumer.steps = []
+            return
+        }
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 

@@ -129,7 +129,10 @@ package struct ConsumerReader {
         }
         endBacklog(of: name, &topics)
         advance(to: topics[topic].delivered, in: name)
-        if !keepsCursors, topics[topic].covers(cursors[name] ?? Cursor()) { cursors[name] = nil }
+        if !keepsCursors, topics[topic].covers(cursors[name] ?? Cursor()) {
+            cursors[name] = nil
+            cursors.shrinkIfSparse()
+        }
         return rest
     }
 
@@ -161,6 +164,7 @@ package struct ConsumerReader {
     mutating func forget(_ topic: TopicName, _ topics: inout Topics) {
         endBacklog(of: topic, &topics)
         cursors[topic] = nil
+        cursors.shrinkIfSparse()
     }
 
     mutating func stop(_ topics: inout Topics) {
@@ -170,6 +174,7 @@ package struct ConsumerReader {
     /// Discards a topic's backlog. From now on, the consumer takes the topic's new messages as they arrive.
     mutating func endBacklog(of name: TopicName, _ topics: inout Topics) {
         guard let backlog = backlogs.removeValue(forKey: name) else { return }
+        backlogs.shrinkIfSparse()
         topics.withoutLiveConsumers[name] = nil
         if let topic = topics.index(of: name), backlog.isBuffered(in: topics[topic]) { topics.removeReader(of: topic) }
         if case .backlog(name)? = running?.purpose { running = nil }

@@ -101,10 +101,19 @@ struct ConsumerSubscriptions {
     /// - `membership` is the presence entry that announced the consumer as a group member, if there is one.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
+        defer { releaseSpareCapacity() }
         account(for: removed, times: -1)
         if id.group == nil, id.filter.exact == nil { wildcards.remove(id.filter) }
         starting.remove(id)
         return (id.group == nil && interests.remove(id.filter) != nil, memberships.removeValue(forKey: id))
+    }
+
+    private mutating func releaseSpareCapacity() {
+        all.shrinkIfSparse()
+        starting.shrinkIfSparse()
+        failures.shrinkIfSparse()
+        interests.shrinkIfSparse()
+        memberships.shrinkIfSparse()
     }
 
     private mutating func account(for subscription: ConsumerSubscription, times factor: Int) {

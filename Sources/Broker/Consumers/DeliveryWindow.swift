@@ -13,6 +13,7 @@ package struct DeliveryWindow {
     private var deliveries: [UInt16: PendingDelivery] = [:]
     /// The deliveries that are waiting to be sent, in order. Each element is a key in `deliveries`.
     private var queue = Deque<UInt16>()
+    private var queuePeak = PeakCount()
     private var last = PendingDelivery.ID()
     /// The total size of the deliveries' messages. A message counts even if it is no longer in memory.
     private var bytes = 0
@@ -95,6 +96,7 @@ package struct DeliveryWindow {
     package mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil)
     {
         let number = queue.removeFirst()
+        queuePeak.shrinkIfSparse(&queue, keeping: ConsumerLimits.readAhead)
         deliveries[existing: number].markSent(until: deadline, to: member, of: user)
         let size = deliveries[existing: number].size
         if let user { shares?.add(bytes: size, to: user) }
@@ -107,6 +109,7 @@ package struct DeliveryWindow {
     @discardableResult
     package mutating func remove(_ number: UInt16) -> PendingDelivery? {
         guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
+        deliveries.shrinkIfSparse()
         if delivery.deadline == nil, !aside.remove(delivery), let index = queue.firstIndex(of: number) {
             queue.remove(at: index)
         }
@@ -119,6 +122,7 @@ package struct DeliveryWindow {
     private mutating func subtractSize(of delivery: PendingDelivery) {
         bytes -= delivery.size
         if loaded.remove(delivery.id.number) != nil { loadedBytes -= delivery.size }
+        loaded.shrinkIfSparse()
     }
 
     private mutating func noteLoaded(_ number: UInt16) {
@@ -197,6 +201,7 @@ package struct DeliveryWindow {
             deliveries[delivery.id.number] = nil
             subtractSize(of: delivery)
         }
+        deliveries.shrinkIfSparse()
         return excess
     }
 

@@ -226,6 +226,7 @@ struct GroupDispatcher {
         loadedBytes -= flight.work.loadedBytes
         members.edit(session) {
             $0.inFlight.remove(number)
+            $0.inFlight.shrinkIfSparse()
             $0.bytes -= flight.work.bytes
         }
         return flight

@@ -35,6 +35,7 @@ package struct GroupMembers {
         guard balancers[key]?.isEmpty == true else { return key }
         balancers[key] = nil
         keysOfTopics[key.topic]?.remove(key)
+        keysOfTopics[key.topic]?.shrinkIfSparse()
         if keysOfTopics[key.topic]?.isEmpty == true { keysOfTopics[key.topic] = nil }
         return key
     }

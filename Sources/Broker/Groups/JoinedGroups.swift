@@ -25,6 +25,7 @@ struct JoinedGroups {
         let scope = Scope(user: user, topic: key.topic)
         guard let count = memberCounts[scope]?[key] else { return }
         memberCounts[scope]?[key] = count > 1 ? count - 1 : nil
+        memberCounts[scope]?.shrinkIfSparse()
         if memberCounts[scope]?.isEmpty == true { memberCounts[scope] = nil }
     }
 }

@@ -25,6 +25,7 @@ struct KnownGroups {
             if before == nil, newValue != nil { keysOfTopics[key.topic, default: []].insert(key) }
             if before != nil, newValue == nil {
                 keysOfTopics[key.topic]?.remove(key)
+                keysOfTopics[key.topic]?.shrinkIfSparse()
                 if keysOfTopics[key.topic]?.isEmpty == true { keysOfTopics[key.topic] = nil }
             }
         }

@@ -1,3 +1,5 @@
+import Model
+
 /// Counts presence entries, in total and for each user.
 ///
 /// Each entry belongs to a holder, such as a connection. All of a holder's entries count towards the user who added the
@@ -22,12 +24,14 @@ struct AnnouncementCounts<Holder: Hashable> {
     mutating func remove(from holder: Holder) {
         guard let before = holders[holder] else { return }
         holders[holder] = before.count > 1 ? (before.user, before.count - 1) : nil
+        holders.shrinkIfSparse()
         change(before.user, by: -1)
     }
 
     private mutating func change(_ user: String, by difference: Int) {
         let count = self[user] + difference
         users[user] = count > 0 ? count : nil
+        users.shrinkIfSparse()
         total += difference
     }
 }

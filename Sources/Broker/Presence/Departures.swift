@@ -50,6 +50,7 @@ struct Departures {
     private mutating func removeFromIndex(_ key: PresenceKey) {
         let name = key.scope.topic
         keysOfTopics[name]?.remove(key)
+        keysOfTopics[name]?.shrinkIfSparse()
         if keysOfTopics[name]?.isEmpty == true { keysOfTopics[name] = nil }
     }
 }

@@ -15,6 +15,7 @@ struct EarlierObservers {
 
     mutating func remove(_ connection: ConnectionID, of name: TopicName) {
         guard generations[name]?.removeValue(forKey: connection) != nil else { return }
+        generations[name]?.shrinkIfSparse()
         if generations[name]?.isEmpty == true { generations[name] = nil }
     }
 

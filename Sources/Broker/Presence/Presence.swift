@@ -123,6 +123,7 @@ package struct Presence {
         guard options != .typing, let name = filter.exact else { return }
         observers[name].remove(connection)
         guard options == .member, !keepsMember, members[connection]?.removeValue(forKey: name) != nil else { return }
+        members[connection]?.shrinkIfSparse()
         if members[connection]?.isEmpty == true { members[connection] = nil }
         counts.remove(from: connection)
         let key = PresenceKey(.member, in: name, connection: participant.session)

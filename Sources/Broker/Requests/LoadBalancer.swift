@@ -40,6 +40,7 @@ struct LoadBalancer<Member: Assignee> {
     @discardableResult
     mutating func remove(_ session: String) -> Member? {
         guard let member = members.removeValue(forKey: session) else { return nil }
+        members.shrinkIfSparse()
         if isEligible(member) { unrank(member.address, member.load) }
         return member
     }

@@ -45,7 +45,11 @@ struct OpenItems<ID: Hashable> {
         guard let item = items.removeValue(forKey: number) else { return nil }
         numbers[item.id] = nil
         ofTopics[item.topic]?.remove(number)
+        ofTopics[item.topic]?.shrinkIfSparse()
         if ofTopics[item.topic]?.isEmpty == true { ofTopics[item.topic] = nil }
+        items.shrinkIfSparse()
+        numbers.shrinkIfSparse()
+        ofTopics.shrinkIfSparse()
         return item
     }
 }

@@ -335,7 +335,10 @@ package struct RequestRouter {
     }
 
     private mutating func unassign(_ session: String, of number: UInt64, _ topic: TopicName) {
-        responders[topic]?.edit(session) { $0.requests.remove(number) }
+        responders[topic]?.edit(session) {
+            $0.requests.remove(number)
+            $0.requests.shrinkIfSparse()
+        }
     }
 
     /// Updates a connection's state, and removes the state if it is then empty.

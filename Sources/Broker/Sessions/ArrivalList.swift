@@ -1,3 +1,5 @@
+import Model
+
 /// A list of unique elements in the order in which they were added. Adding, removing and finding an element take
 /// constant time.
 package struct ArrivalList<Element: Hashable>: Sequence {
@@ -58,6 +60,7 @@ package struct ArrivalList<Element: Hashable>: Sequence {
     /// Removes the nil entries and rebuilds the index. This happens rarely enough that adding and removing stay cheap.
     private mutating func compact() {
         cells.removeAll { $0 == nil }
+        cells.shrinkIfSparse()
         start = 0
         index.removeAll()
         guard cells.count > Self.indexedFrom else { return }

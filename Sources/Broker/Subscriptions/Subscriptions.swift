@@ -132,6 +132,7 @@ package struct Subscriptions {
         if task.responds { pending.responders += change }
         if task.group != nil { pending.members += change }
         announcing[name, default: [:]][task.connection] = pending.responders + pending.members > 0 ? pending : nil
+        announcing[name]?.shrinkIfSparse()
         if announcing[name]?.isEmpty == true { announcing[name] = nil }
     }
 

@@ -160,5 +160,8 @@ extension TopicState {
 
     mutating func addFollower(_ session: SessionIndex) { editedAudience.followers.insert(session) }
 
-    mutating func removeFollower(_ session: SessionIndex) { editedAudience.followers.remove(session) }
+    mutating func removeFollower(_ session: SessionIndex) {
+        editedAudience.followers.remove(session)
+        editedAudience.followers.shrinkIfSparse()
+    }
 }

@@ -15,6 +15,7 @@ struct PresenceSet: Equatable {
             return replaced == entry ? nil : (replaced == nil ? .joined : .updated, entry)
         case .remove:
             guard let removed = scopes[key.scope]?.removeValue(forKey: key.connection) else { return nil }
+            scopes[key.scope]?.shrinkIfSparse()
             if scopes[key.scope]?.isEmpty == true { scopes[key.scope] = nil }
             count -= 1
             return (.left, removed)
@@ -148,6 +149,7 @@ struct PeerPresence {
         guard isHolding else { return }
         let name = key.scope.topic.governingTopic
         guard held[name]?.removeValue(forKey: key) != nil else { return }
+        held[name]?.shrinkIfSparse()
         heldCount -= 1
         guard held[name]?.isEmpty == true, let index = held.index(forKey: name) else { return }
         // Compute the fingerprint from the stored key, not from `name`. Swift can treat two strings as equal although

@@ -17,6 +17,7 @@ struct UserCounts {
     mutating func remove(_ user: String, from topic: TopicName) -> Bool {
         guard let count = topics[topic]?[user] else { return false }
         topics[topic]?[user] = count > 1 ? count - 1 : nil
+        topics[topic]?.shrinkIfSparse()
         if topics[topic]?.isEmpty == true { topics[topic] = nil }
         return count == 1
     }

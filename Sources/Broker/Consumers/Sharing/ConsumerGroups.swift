@@ -139,6 +139,7 @@ struct ConsumerGroup {
 
     fileprivate mutating func remove(_ name: String) {
         (members[name], waiting) = (nil, [:])
+        members.shrinkIfSparse()
         counts.remove(from: name)
         loads.remove(name)
         paused.remove(name)

@@ -72,6 +72,7 @@ struct GroupsOfUsers {
         guard let (user, group) = members.removeValue(forKey: member) else { return }
         users[existing: user][existing: group].memberCount -= 1
         if users[existing: user][existing: group].memberCount == 0 { users[existing: user][group] = nil }
+        users[existing: user].shrinkIfSparse()
         if users[existing: user].isEmpty { users[user] = nil }
     }
 }

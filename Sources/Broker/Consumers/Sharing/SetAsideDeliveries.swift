@@ -44,6 +44,7 @@ struct SetAsideDeliveries {
         topics[existing: delivery.topic].ids.remove(at: index)
         topics[existing: delivery.topic].weight -= Self.weight(of: delivery)
         if topics[existing: delivery.topic].ids.isEmpty { topics[delivery.topic] = nil }
+        topics.shrinkIfSparse()
         weight -= Self.weight(of: delivery)
         count -= 1
         return true

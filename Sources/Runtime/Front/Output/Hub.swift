@@ -1,4 +1,5 @@
 import Broker
+import Model
 
 /// Keeps one subscriber list for each topic. The list contains the connections on this event loop that receive the
 /// topic's live messages.
@@ -19,6 +20,8 @@ package struct Hub {
         private var counts: [(form: WireForm.Index, count: Int)] = []
         /// Maps the index of a connection to its position in `connections`.
         private var memberIndexes: [UInt32: UInt32] = [:]
+        private var connectionsPeak = PeakCount()
+        private var formsPeak = PeakCount()
 
         /// The encodings that are used by the connections on this list.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
@@ -47,6 +50,9 @@ package struct Hub {
             count(forms[memberIndex], -1)
             let last = connections.removeLast()
             let form = forms.removeLast()
+            connectionsPeak.shrinkIfSparse(&connections)
+            formsPeak.shrinkIfSparse(&forms)
+            memberIndexes.shrinkIfSparse()
             guard last != connection else { return }
             connections[memberIndex] = last
             forms[memberIndex] = form
