@@ -231,6 +231,33 @@ extension GroupTests {
         #expect(given(bench, member).count == 10)
     }
 
+    /// Publishes messages of 100 KB, and delivers each one at once.
+    private func publishLarge(_ count: Int, to name: String, _ bench: Bench) {
+        for _ in 0..<count {
+            bench.publish(name, "\"\(String(repeating: "x", count: 100_000))\"")
+            bench.deliver()
+        }
+    }
+
+    @Test("on a memory topic keep their messages while other groups flood the loop", arguments: [false, true])
+    func memoryTopicBesideFlood(isFloodOnDisk: Bool) {
+        let bench = bench()
+        bench.create("work", durability: .memory)
+        bench.create("flood", durability: isFloodOnDisk ? .disk : .memory)
+        // This is the largest group. In a flood on memory topics, the other user holds more in total.
+        let memberCount = isFloodOnDisk ? 20 : 10
+        bench.tellPresence((0..<memberCount).map { far("worker \($0)", user: "bob") })
+        publishLarge(10 * memberCount, to: "work", bench)
+        let deliveries = sent(bench)
+        #expect(deliveries.count == 10 * memberCount)
+        bench.tellPresence((0..<50).map { far("flooder \($0)", of: "flood", group: "g\($0)", user: "mallory") })
+        publishLarge(10, to: "flood", bench)
+        #expect(sent(bench).count == 500)
+        for work in deliveries { bench.run { $0.lost(.work(work), at: bench.now, into: &$1) } }
+        bench.wait(.seconds(1))
+        #expect(bench.reads.isEmpty && sent(bench).count == deliveries.count)
+    }
+
     @Test("keep a small group loaded while a large one exceeds the memory limit")
     func largestUnloads() {
         let bench = bench { $0.groups.memoryBytes = 4_000 }

@@ -6,6 +6,9 @@ import Model
 /// The largest groups unload their messages first, and groups take turns to read. So busy groups can slow down another
 /// group, but cannot stop it.
 ///
+/// Groups on memory topics have a separate limit of the same size, because they can lose the messages that they unload.
+/// Above that limit, only the user who holds the most must unload.
+///
 /// A group also keeps a small *entry* for each message that waits or is in flight, even if the message is unloaded. The
 /// budget counts these entries for each user. If a user has too many, that user's groups take only a few messages at a
 /// time, and leave the rest in the log.
@@ -45,9 +48,11 @@ struct GroupBudget {
     /// The entries of each group, and the account that is charged for them. Groups without entries are left out.
     private var entriesOfGroups: [GroupKey: (account: Account, count: Int)] = [:]
     private var entriesOfAccounts: [Account: Int] = [:]
-    /// The total size of the loaded messages. A message counts once for each group that holds it.
-    private(set) var loadedBytes = 0
-    /// The size of each group's loaded messages. A group without loaded messages has no entry.
+    /// The size of the loaded messages of memory topics.
+    private var memoryTopicBytes = GroupCharges()
+    /// The total size of the loaded messages of disk topics.
+    private var diskTopicBytes = 0
+    /// The size of each group's loaded messages, for disk topics. A group without loaded messages has no entry.
     private var bytesOfGroups: [GroupKey: Int] = [:]
     /// The groups in `bytesOfGroups`, by size class. The size doubles from one class to the next.
     private var holders = [ArrivalList<GroupKey>](repeating: ArrivalList(), count: Int.bitWidth + 1)
@@ -85,22 +90,33 @@ struct GroupBudget {
 
     private static func sizeClass(of bytes: Int) -> Int { Int.bitWidth - bytes.leadingZeroBitCount }
 
+    /// The total size of the loaded messages. A message counts once for each group that holds it.
+    var loadedBytes: Int { diskTopicBytes + memoryTopicBytes.total }
+
     /// Records the size of a group's loaded messages.
-    mutating func setLoadedBytes(_ bytes: Int, of key: GroupKey) {
+    mutating func setLoadedBytes(_ bytes: Int, of key: GroupKey, isOnMemoryTopic: Bool, chargedTo account: Account) {
+        memoryTopicBytes.set(isOnMemoryTopic ? bytes : 0, of: key, chargedTo: account)
+        setDiskTopicBytes(isOnMemoryTopic ? 0 : bytes, of: key)
+    }
+
+    private mutating func setDiskTopicBytes(_ bytes: Int, of key: GroupKey) {
         let before =
             (bytes > 0 ? bytesOfGroups.updateValue(bytes, forKey: key) : bytesOfGroups.removeValue(forKey: key)) ?? 0
-        loadedBytes += bytes - before
+        diskTopicBytes += bytes - before
         let (old, new) = (Self.sizeClass(of: before), Self.sizeClass(of: bytes))
         guard old != new else { return }
         if before > 0 { holders[old].remove(key) }
         if bytes > 0 { holders[new].append(key) }
     }
 
-    /// Returns a group that must unload its messages, and stops counting them. The group is from the largest size
-    /// class. Returns nil if the loop is within its limit.
+    /// Returns a group that must unload its messages, and stops counting them. Returns nil if the loop is within
+    /// both limits.
     mutating func nextToUnload() -> GroupKey? {
-        guard loadedBytes > byteLimit, let key = holders.last(where: { !$0.isEmpty })?.first else { return nil }
-        setLoadedBytes(0, of: key)
+        if memoryTopicBytes.total > byteLimit, let account = memoryTopicBytes.largestAccount() {
+            return memoryTopicBytes.removeOldest(of: account)
+        }
+        guard diskTopicBytes > byteLimit, let key = holders.last(where: { !$0.isEmpty })?.first else { return nil }
+        setDiskTopicBytes(0, of: key)
         return key
     }
 
@@ -109,7 +125,8 @@ struct GroupBudget {
 
     /// Forgets a group that has ended. Its running reads still count.
     mutating func remove(_ key: GroupKey) {
-        setLoadedBytes(0, of: key)
+        setDiskTopicBytes(0, of: key)
+        memoryTopicBytes.remove(key)
         setEntryCount(0, of: key, chargedTo: .nobody)
         waitingReaders.remove(key)
     }

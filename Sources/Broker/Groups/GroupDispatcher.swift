@@ -14,6 +14,7 @@ import Model
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
+    private(set) var isOnMemoryTopic: Bool
     /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
     /// skipped because another node dispatches it.
     var readThrough: Cursor
@@ -110,15 +111,21 @@ struct GroupDispatcher {
         let deadline: MonotonicTime
     }
 
-    init(key: GroupKey, generation: UInt32, readThrough: Cursor, members: LoadBalancer<GroupMember>) {
+    init(
+        key: GroupKey, generation: UInt32, isOnMemoryTopic: Bool, readThrough: Cursor,
+        members: LoadBalancer<GroupMember>
+    ) {
         self.key = key
         self.generation = generation
+        self.isOnMemoryTopic = isOnMemoryTopic
         self.readThrough = readThrough
         self.members = members
     }
 
     /// Enqueues a new message.
     mutating func append(_ work: Work) {
+        // A disk topic can become a memory topic if two nodes have created it at the same time.
+        if work.item?.record.isOfMemory == true { isOnMemoryTopic = true }
         fresh.append(work)
         count(work, 1)
     }

@@ -134,7 +134,8 @@ package struct QueueGroups {
     private mutating func startWithoutRecord(_ key: GroupKey, _ topics: Topics) {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: state.definition.generation, readThrough: state.heads,
+            key: key, generation: state.definition.generation, isOnMemoryTopic: state.definition.durability == .memory,
+            readThrough: state.heads,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         dispatchers[existing: key].isCaughtUp = true
         keysOfTopics[key.topic].append(key)
@@ -301,9 +302,11 @@ package struct QueueGroups {
     private mutating func limitMemory(after key: GroupKey) {
         guard dispatchers[key] != nil else { return }
         dispatchers[existing: key].freeSpareCapacity()
-        budget.setEntryCount(
-            dispatchers[existing: key].entryCount, of: key, chargedTo: dispatchers[existing: key].account)
-        budget.setLoadedBytes(dispatchers[existing: key].loadedBytes, of: key)
+        let account = dispatchers[existing: key].account
+        budget.setEntryCount(dispatchers[existing: key].entryCount, of: key, chargedTo: account)
+        budget.setLoadedBytes(
+            dispatchers[existing: key].loadedBytes, of: key,
+            isOnMemoryTopic: dispatchers[existing: key].isOnMemoryTopic, chargedTo: account)
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
     }
 
@@ -753,7 +756,8 @@ package struct QueueGroups {
         var readThrough = record.start
         for (partition, offset) in record.done.offsets { readThrough.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: record.generation, readThrough: readThrough,
+            key: key, generation: record.generation,
+            isOnMemoryTopic: topics[key.topic]?.definition.durability == .memory, readThrough: readThrough,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }

@@ -215,7 +215,8 @@ package struct ShardSettings: Sendable {
         /// The maximum total size of the messages that a queue group keeps in memory, in bytes; default 1 MiB.
         package var waitingBytes = 1 << 20
         /// The maximum total size of the messages that all queue groups of one event loop keep in memory, in bytes;
-        /// default 32 MiB. Above it, groups unload messages, and later read them from the log again.
+        /// default 32 MiB. Above it, groups unload messages, and later read them from the log again. Disk topics and
+        /// memory topics each have a limit of this size.
         package var memoryBytes = 32 << 20
         /// How many messages the queue groups of one user may track on one event loop, waiting or in flight; default
         /// 32,768. From then on, ``waiting`` drops to 8 and ``window`` to 2 for these groups.

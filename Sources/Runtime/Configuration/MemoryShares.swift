@@ -67,7 +67,7 @@ package struct MemoryShares {
         deletedNameBytes = max(bytes / 32, 4 << 20)
         consumers = min(ShardSettings().consumers.limit, bytes / Self.bytesPerConsumer)
         consumerBytes = min(ShardSettings().consumers.bytes, bytes / 4)
-        // Allow at least 4 MiB, so that a single busy group fits.
+        // Allow at least 4 MiB, which is enough for one group's queue and the full windows of a few members.
         groupBytes = min(ShardSettings().groups.memoryBytes, max(bytes / 8 / loops, 4 << 20))
         // Allow at least 256 full windows. Above this limit, members get only 2 messages at a time.
         groupEntries = max(groupBytes / Self.bytesPerGroupEntry, 16_384)
