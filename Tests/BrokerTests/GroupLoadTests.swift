@@ -258,6 +258,22 @@ extension GroupTests {
         #expect(bench.reads.isEmpty && sent(bench).count == deliveries.count)
     }
 
+    @Test("count the unloaded messages that the topic no longer has")
+    func skippedMessages() throws {
+        let bench = bench { $0.groups.memoryBytes = 0 }
+        bench.create("work", durability: .memory)
+        bench.tellPresence([far("far")])
+        for number in 1...3 { bench.publish("work", "\(number)") }
+        loseAll(bench)
+        try #require(bench.reads.count == 1)
+        let (id, read) = bench.reads.removeFirst()
+        var page = bench.ledger.read(read)
+        page.messages = Array(page.messages.suffix(1))
+        bench.answer(id, .success(page))
+        #expect(sent(bench).compactMap { $0.item.record.message?.offset } == [3])
+        #expect(bench.shard.counters[.skippedByQueueGroups] == 2)
+    }
+
     @Test("keep a small group loaded while a large one exceeds the memory limit")
     func largestUnloads() {
         let bench = bench { $0.groups.memoryBytes = 4_000 }

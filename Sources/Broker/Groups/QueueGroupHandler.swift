@@ -169,6 +169,7 @@ final class QueueGroupHandler {
     /// Handles a page that a group has read from the log.
     func pageRead(_ id: ReadID, _ key: GroupKey, _ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
         groups.page(id, key, result, &context.topics, &turn)
+        context.counters[.skippedByQueueGroups] = groups.skippedCount
     }
 
     /// Handles a member's acknowledgement of a message.

@@ -41,6 +41,8 @@ package struct QueueGroups {
     private var recordsAt = MonotonicTime.distantFuture
     /// Whether dispatching to groups with acknowledgements is paused, because the node is about to stop.
     private var isPaused = false
+    /// How many messages the groups have skipped, because the topic no longer had them.
+    private(set) var skippedCount: UInt64 = 0
 
     package init(settings: ShardSettings, location: ShardLocation) {
         self.settings = settings
@@ -270,15 +272,20 @@ package struct QueueGroups {
                 return retryRead(of: key, &turn)
             }
             let offsets = reload.first...last
-            for work in dispatchers[existing: key].reload(from: page, of: reload.partition, covering: offsets) {
-                queueDeadLetter(work, of: key, &turn)
-            }
+            let countBefore = dispatchers[existing: key].entryCount
+            let letters = dispatchers[existing: key].reload(from: page, of: reload.partition, covering: offsets)
+            skippedCount += UInt64(clamping: countBefore - dispatchers[existing: key].entryCount - letters.count)
+            for work in letters { queueDeadLetter(work, of: key, &turn) }
             noteProgress(of: key, &turn)
             return dispatch(key, &topics, &turn)
         }
         guard dispatchers[key]?.read == id else { return }
         dispatchers[existing: key].read = nil
         guard case .success(let page) = result else { return retryRead(of: key, &turn) }
+        for gap in page.gaps where gap.from <= gap.to && shares.includes(gap.partition, of: key) {
+            // The offsets can come from a peer, so they must not be able to overflow the counter.
+            skippedCount += UInt64(UInt32(clamping: gap.to - gap.from)) + 1
+        }
         for item in page.messages {
             if let message = item.record.message { enqueue(item, message, of: key, &turn) }
         }

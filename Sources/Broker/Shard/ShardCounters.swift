@@ -27,6 +27,8 @@ package struct ShardCounters: Equatable, Sendable {
         /// How often a consumer group was suspended because its cursors needed too much memory. A group is suspended
         /// only when all of its users have used up their memory quotas.
         case groupSuspensions
+        /// Messages that a queue group skipped, because the topic no longer had them.
+        case skippedByQueueGroups
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }

@@ -132,6 +132,9 @@ extension FrontFigures {
                 "roost_consumer_group_acks_dropped_total", .counter,
                 help: "Answers of consumer group members dropped because an event loop was overloaded.",
                 counters[.groupAnswersDropped]),
+            Metric(
+                "roost_queue_group_messages_skipped_total", .counter,
+                help: "Messages that were gone before their queue group read them.", shard[.skippedByQueueGroups]),
             Metric("roost_gaps_total", .counter, help: "Gaps reported to subscribers.", shard[.gaps]),
             Metric(
                 "roost_delivery_seconds",
