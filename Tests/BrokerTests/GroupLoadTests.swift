@@ -231,6 +231,47 @@ extension GroupTests {
         #expect(given(bench, member).count == 10)
     }
 
+    @Test(
+        "without members do not slow down their last user, and forget their attempts if there are too many",
+        arguments: [false, true])
+    func idleEntries(isProgressSaved: Bool) {
+        let bench = bench { $0.groups.entriesPerUser = 30 }
+        func enter(_ name: String) {
+            bench.tellPresence([far(name, of: name, acknowledges: true, user: "alice")])
+            bench.settle()
+        }
+        // Each group is left with 20 messages that were delivered once. The first message is acknowledged.
+        for (index, name) in ["old", "new"].enumerated() {
+            bench.create(name)
+            let client = bench.open(UInt32(index + 1), Principal(user: "alice", roles: ["user"]))
+            var numbers: [UInt64] = []
+            bench.onNotice = { _, notice in
+                if case .work(let work) = notice, let number = work.acknowledgementID { numbers.append(number) }
+            }
+            bench.send(.follow(name, group: Command.GroupOptions(name: "g", acknowledges: true)), from: client)
+            bench.replicate()
+            _ = bench.announced()
+            bench.settle()
+            for number in 1...21 { bench.publish(name, "\(number)") }
+            bench.deliver()
+            #expect(numbers.count == 21, "the earlier group does not reduce the window")
+            for number in numbers.prefix(1) { bench.send(.acknowledge(number), from: client) }
+            bench.close(client)
+            _ = bench.announced()
+            bench.settle()
+        }
+        if isProgressSaved { bench.wait(.seconds(2)) }
+        bench.deliver()
+        bench.settle()
+        for (name, attempt) in [("new", 2), ("old", 1)] {
+            enter(name)
+            let deliveries = sent(bench)
+            #expect(deliveries.compactMap { $0.item.record.message?.offset } == Array(2...21))
+            #expect(deliveries.allSatisfy { $0.attempt == attempt })
+            bench.tellPresence([.remove(PresenceKey(.groupMember, in: topic(name), connection: name))])
+        }
+    }
+
     /// Publishes messages of 100 KB, and delivers each one at once.
     private func publishLarge(_ count: Int, to name: String, _ bench: Bench) {
         for _ in 0..<count {

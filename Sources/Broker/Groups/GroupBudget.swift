@@ -12,6 +12,9 @@ import Model
 /// A group also keeps a small *entry* for each message that waits or is in flight, even if the message is unloaded. The
 /// budget counts these entries for each user. If a user has too many, that user's groups take only a few messages at a
 /// time, and leave the rest in the log.
+///
+/// A group without members is *idle*. Its entries are counted separately, so that they do not slow down the user's
+/// other groups. If a user's idle groups have too many entries, the oldest of these groups forget theirs.
 struct GroupBudget {
     /// Identifies the user who is charged for entries. It holds a hash of the name, because a name can be slow to
     /// compare.
@@ -45,9 +48,9 @@ struct GroupBudget {
     private let entryLimit: Int
     private let normalAllowance: Allowance
     private let reducedAllowance: Allowance
-    /// The entries of each group, and the account that is charged for them. Groups without entries are left out.
-    private var entriesOfGroups: [GroupKey: (account: Account, count: Int)] = [:]
-    private var entriesOfAccounts: [Account: Int] = [:]
+    /// The entries of the groups that have members.
+    private var entries = GroupCharges()
+    private var idleEntries = GroupCharges()
     /// The size of the loaded messages of memory topics.
     private var memoryTopicBytes = GroupCharges()
     /// The total size of the loaded messages of disk topics.
@@ -70,22 +73,24 @@ struct GroupBudget {
     }
 
     /// Records how many entries a group has, and charges all of them to `account`.
-    mutating func setEntryCount(_ count: Int, of key: GroupKey, chargedTo account: Account) {
-        let before =
-            count > 0
-            ? entriesOfGroups.updateValue((account, count), forKey: key) : entriesOfGroups.removeValue(forKey: key)
-        if let before { charge(-before.count, to: before.account) }
-        if count > 0 { charge(count, to: account) }
+    mutating func setEntryCount(_ count: Int, of key: GroupKey, isIdle: Bool, chargedTo account: Account) {
+        entries.set(isIdle ? 0 : count, of: key, chargedTo: account)
+        idleEntries.set(isIdle ? count : 0, of: key, chargedTo: account)
     }
 
-    private mutating func charge(_ count: Int, to account: Account) {
-        let sum = entriesOfAccounts[account, default: 0] + count
-        entriesOfAccounts[account] = sum > 0 ? sum : nil
+    /// Returns an idle group that must forget its entries, and stops counting its entries and messages. Returns nil if
+    /// the account is within its limit.
+    mutating func nextToForget(of account: Account) -> GroupKey? {
+        guard idleEntries.sum(of: account) > entryLimit, let key = idleEntries.removeOldest(of: account) else {
+            return nil
+        }
+        remove(key)
+        return key
     }
 
     /// Returns the current limits for a group that is charged to `account`.
     func allowance(of account: Account) -> Allowance {
-        entriesOfAccounts[account, default: 0] < entryLimit ? normalAllowance : reducedAllowance
+        entries.sum(of: account) < entryLimit ? normalAllowance : reducedAllowance
     }
 
     private static func sizeClass(of bytes: Int) -> Int { Int.bitWidth - bytes.leadingZeroBitCount }
@@ -123,11 +128,12 @@ struct GroupBudget {
     /// How many bytes each group could keep if the current groups and one new group shared the memory equally.
     var fairShare: Int { max(Self.smallestShare, byteLimit / (bytesOfGroups.count + 1)) }
 
-    /// Forgets a group that has ended. Its running reads still count.
+    /// Stops counting a group. Its running reads still count.
     mutating func remove(_ key: GroupKey) {
         setDiskTopicBytes(0, of: key)
         memoryTopicBytes.remove(key)
-        setEntryCount(0, of: key, chargedTo: .nobody)
+        entries.remove(key)
+        idleEntries.remove(key)
         waitingReaders.remove(key)
     }
 

@@ -37,8 +37,8 @@ struct GroupDispatcher {
     /// The offsets that the dispatcher had already read when its read position was moved back. It skips these messages
     /// when it reads them again, so that they are not queued twice.
     var skipped = OffsetRanges()
-    /// Acknowledgements that reached this node after another node had taken over the partition. They are not in the
-    /// group's record yet.
+    /// Acknowledgements that reached this node after another node had taken over the partition, or shortly before the
+    /// group forgot its entries. They are not in the group's record yet.
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
@@ -46,7 +46,8 @@ struct GroupDispatcher {
     private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
-    /// The account that is charged for the group's entries. It belongs to the user who last got a message.
+    /// The account that is charged for the group's entries. It belongs to the user who last got a message, or who
+    /// joined the group while it had no members.
     private(set) var account = GroupBudget.Account.nobody
     /// The highest ``entryCount`` since ``freeSpareCapacity()`` last rebuilt the containers.
     private var peakEntryCount = 0
@@ -176,7 +177,10 @@ struct GroupDispatcher {
         return work
     }
 
-    mutating func addMember(_ member: GroupMember) { members.insert(member) }
+    mutating func addMember(_ member: GroupMember) {
+        if members.isEmpty { account = member.account }
+        members.insert(member)
+    }
 
     mutating func setAckTimeout(_ timeout: Duration, of session: String) {
         members.edit(session) { $0.ackTimeout = timeout }

@@ -306,15 +306,38 @@ package struct QueueGroups {
     // MARK: Limiting memory
 
     /// Counts a group's entries and loaded messages. Then unloads groups until the loop is within its limit.
-    private mutating func limitMemory(after key: GroupKey) {
+    private mutating func limitMemory(after key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         dispatchers[existing: key].freeSpareCapacity()
         let account = dispatchers[existing: key].account
-        budget.setEntryCount(dispatchers[existing: key].entryCount, of: key, chargedTo: account)
+        budget.setEntryCount(
+            dispatchers[existing: key].entryCount, of: key, isIdle: dispatchers[existing: key].members.isEmpty,
+            chargedTo: account)
         budget.setLoadedBytes(
             dispatchers[existing: key].loadedBytes, of: key,
             isOnMemoryTopic: dispatchers[existing: key].isOnMemoryTopic, chargedTo: account)
+        while let idle = budget.nextToForget(of: account) { forgetEntries(of: idle, &topics, &turn) }
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
+    }
+
+    /// Frees the entries of a group without members. The group goes back to its saved progress, as after a restart. So
+    /// it loses no message, but it counts the delivery attempts from the start.
+    private mutating func forgetEntries(of key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
+        guard dispatchers[key] != nil, let record = records[key] else { return }
+        // Keep the latest acknowledgements for the next record.
+        let settled = settledOffsets(of: key, since: record)
+        dispatchers[existing: key].lateAcknowledgements = settled
+        noteProgress(of: key, &turn)
+        dispatchers[existing: key].dropWaiting { _ in true }
+        dispatchers[existing: key].freeSpareCapacity()
+        rewind(key, partitions(of: key, topics), &topics)
+        // A member may join before the next record is written. It must not get the settled messages again, nor those
+        // that are about to become dead letters.
+        var skipped = settled
+        for (owner, work) in deadLetters where owner == key {
+            skipped.insert(after: work.offset - 1, through: work.offset, of: work.partition)
+        }
+        dispatchers[existing: key].skipped = skipped
     }
 
     /// Reads an unloaded message, and those after it, from the log. Does nothing if the group is already reloading.
@@ -363,7 +386,7 @@ package struct QueueGroups {
         guard dispatchers[key] != nil else { return }
         turn.countUpdates(1)
         // Unload last, so that a group can send what it has just read even if memory is short.
-        defer { limitMemory(after: key) }
+        defer { limitMemory(after: key, &topics, &turn) }
         if deadLetters.count < settings.groups.waiting, let work = dispatchers[existing: key].exhausted.first {
             reload(work, of: key, topics, &turn)
         }
@@ -806,14 +829,19 @@ package struct QueueGroups {
         return keys.compactMap { key in
             guard let before = records[key] else { return nil }
             var record = before
-            record.markDone(
-                dispatchers[existing: key].settled(
-                    after: before.floor, except: deadLetters.filter { $0.key == key }.map(\.work)
-                ) { shares.includes($0, of: key) && !shares.hasReturned($0.origin) })
+            record.markDone(settledOffsets(of: key, since: before))
             dispatchers[existing: key].lateAcknowledgements = OffsetRanges()
             guard record != before || dispatchers[existing: key].isRefreshDue else { return nil }
             dispatchers[existing: key].isRefreshDue = false
             return record
+        }
+    }
+
+    /// Returns the offsets that this node may add to a group's record, because their messages are settled.
+    private func settledOffsets(of key: GroupKey, since record: GroupRecord) -> OffsetRanges {
+        let letters = deadLetters.filter { $0.key == key }.map(\.work)
+        return dispatchers[existing: key].settled(after: record.floor, except: letters) {
+            shares.includes($0, of: key) && !shares.hasReturned($0.origin)
         }
     }
 
