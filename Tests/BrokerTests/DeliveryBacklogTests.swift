@@ -216,6 +216,19 @@ struct DeliveryBacklogTests {
         #expect(bench.shard.deliveredThrough == last)
     }
 
+    @Test("limits the number of waiting inputs, except for those that have their own limit")
+    func waitingCount() {
+        var inputs = WaitingInputs()
+        inputs.append(needing: 1, hasOwnLimit: true) {}
+        for _ in 0..<65_535 { inputs.append(needing: 1) {} }
+        #expect(!inputs.isFull)
+        inputs.append(needing: 1) {}
+        _ = inputs.removeNext(deliveredThrough: 1)
+        #expect(inputs.isFull)
+        _ = inputs.removeNext(deliveredThrough: 1)
+        #expect(!inputs.isFull)
+    }
+
     @Test("limits the bytes of waiting inputs")
     func waitingBytes() {
         var inputs = WaitingInputs()

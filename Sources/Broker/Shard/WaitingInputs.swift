@@ -14,14 +14,14 @@ import Model
 /// Those later records must not overtake the input either. Otherwise a new queue group would miss its first messages.
 /// So the loop passes ``nextSequence`` to ``Shard/holdRecords(after:)``.
 package struct WaitingInputs {
-    /// The maximum number of inputs in the queue. At this limit, the event loop delivers records and runs inputs
-    /// without pausing, until the queue has room again.
+    /// The queue is full at this number of inputs. Inputs that have a limit of their own do not count.
     private static let limit = 65_536
-    /// The maximum total size of the waiting inputs: 64 MiB. At this limit, the event loop delivers records and runs
-    /// inputs without pausing, until the queue has room again.
+    /// The queue is also full at this total size of the inputs: 64 MiB.
     private static let byteLimit = 64 << 20
 
-    private var inputs = Deque<(sequence: UInt64, bytes: Int, run: () -> Void)>()
+    private var inputs = Deque<(sequence: UInt64, bytes: Int, hasOwnLimit: Bool, run: () -> Void)>()
+    /// The number of inputs that count towards `limit`.
+    private var count = 0
     private var bytes = 0
 
     package init() {}
@@ -31,12 +31,20 @@ package struct WaitingInputs {
     /// The local sequence number of the last record that the oldest input needs; nil if no input waits.
     package var nextSequence: UInt64? { inputs.first?.sequence }
 
-    package var isFull: Bool { inputs.count >= Self.limit || bytes >= Self.byteLimit }
+    /// While the queue is full, the event loop postpones its clients' requests, because they could cause more inputs.
+    /// The queue still accepts inputs. The loop must not make room by force: the oldest input may need minutes of
+    /// deliveries.
+    package var isFull: Bool { count >= Self.limit || bytes >= Self.byteLimit }
 
     /// Queues the closure `run`. It waits until the shard has delivered all records up to the local sequence number
     /// `sequence`.
-    package mutating func append(needing sequence: UInt64, bytes: Int = 0, _ run: @escaping () -> Void) {
-        inputs.append((sequence, bytes, run))
+    ///
+    /// - Parameter hasOwnLimit: true if the caller limits how many inputs of this kind can wait.
+    package mutating func append(
+        needing sequence: UInt64, bytes: Int = 0, hasOwnLimit: Bool = false, _ run: @escaping () -> Void
+    ) {
+        inputs.append((sequence, bytes, hasOwnLimit, run))
+        if !hasOwnLimit { count += 1 }
         self.bytes += bytes
     }
 
@@ -45,6 +53,7 @@ package struct WaitingInputs {
     package mutating func removeNext(deliveredThrough sequence: UInt64) -> (() -> Void)? {
         guard let first = inputs.first, first.sequence <= sequence else { return nil }
         inputs.removeFirst()
+        if !first.hasOwnLimit { count -= 1 }
         bytes -= first.bytes
         if inputs.isEmpty { inputs = [] }
         return first.run

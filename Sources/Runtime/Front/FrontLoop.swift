@@ -228,10 +228,11 @@ package final class FrontLoop {
     /// to topics.
     static let topicChangeRetry = TimeAmount.milliseconds(2)
 
-    /// Submits requests in order, and stops at the first one that must wait. A request waits in three cases:
+    /// Submits requests in order, and stops at the first one that must wait. A request waits in four cases:
     /// - This event loop must first deliver earlier records.
     /// - The request may change a topic, and some loop has a long backlog of topic changes.
     /// - The request has a token to verify, and an earlier one of `requests` had a token too.
+    /// - The queue of ``WaitingInputs`` is full.
     ///
     /// - Parameters:
     ///   - arrival: omit this parameter for new requests. For a retry, pass the sequence number that `postpone`
@@ -244,7 +245,10 @@ package final class FrontLoop {
     ) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
-        let count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
+        var count = 0
+        if !waitingInputs.isFull {
+            count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
+        }
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
         // now. The time that this takes counts as part of this client's turn.
@@ -326,14 +330,6 @@ package final class FrontLoop {
         return true
     }
 
-    /// Runs the oldest waiting input, or delivers a step of the records that it needs. Returns false if neither is
-    /// possible now.
-    private func advanceWaitingInputs() -> Bool {
-        shard.holdRecords(after: waitingInputs.nextSequence)
-        if runWaitingInput() { return true }
-        return !shard.isDeliveryHeld && shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
-    }
-
     private func scheduleDelivery(afterPause: Bool) {
         guard !isDeliveryDue else { return }
         isDeliveryDue = true
@@ -352,10 +348,14 @@ package final class FrontLoop {
     /// Runs `input` once the broker has delivered all records up to the local sequence number `sequence`. Inputs run in
     /// the order in which they were passed. See ``WaitingInputs``.
     ///
-    /// - Parameter bytes: the size of the data that `input` holds. It counts towards the byte limit of
-    ///   ``WaitingInputs``. Pass 0 if the data is already limited elsewhere.
+    /// - Parameters:
+    ///   - bytes: the size of the data that `input` holds. It counts towards the byte limit of ``WaitingInputs``. Pass
+    ///     0 if the data is already limited elsewhere.
+    ///   - hasOwnLimit: true if the number of such inputs is already limited elsewhere.
     @inline(__always)
-    private func afterDelivering(through sequence: UInt64, bytes: Int = 0, _ input: @escaping () -> Void) {
+    private func afterDelivering(
+        through sequence: UInt64, bytes: Int = 0, hasOwnLimit: Bool = false, _ input: @escaping () -> Void
+    ) {
         // A loop that keeps up needs only one step, so the input rarely has to wait.
         if shard.deliveredThrough < sequence, waitingInputs.isEmpty, !isBehind, !isDeliveryDue {
             polling.stop()
@@ -363,11 +363,8 @@ package final class FrontLoop {
             executeEffects()
         }
         if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
-        waitingInputs.append(needing: sequence, bytes: bytes, input)
+        waitingInputs.append(needing: sequence, bytes: bytes, hasOwnLimit: hasOwnLimit, input)
         shard.holdRecords(after: waitingInputs.nextSequence)
-        // If this call comes from an effect, new effects cannot run yet and pile up. So stop when there are too many. A
-        // later call then makes room in the queue.
-        while waitingInputs.isFull, effects.count < Self.deferredEffects, advanceWaitingInputs() { executeEffects() }
         if !isDeliveryDue { deliver() }
     }
 
@@ -591,18 +588,21 @@ package final class FrontLoop {
         }
     }
 
-    /// - Parameter reserved: the bytes that the message holds in the loop's ``PayloadBudget``.
-    func deliver(_ peerMessage: PeerMessage, reserved: Int) {
+    /// - Parameters:
+    ///   - hasOwnLimit: true if ``RequestBacklog`` has counted the message.
+    ///   - release: frees the message's room in ``RequestBacklog`` and ``PayloadBudget``. It is called when the message
+    ///     stops waiting, so these limits also cover the time in ``WaitingInputs``.
+    func deliver(_ peerMessage: PeerMessage, hasOwnLimit: Bool = false, release: @escaping () -> Void) {
         if polling.isActive { deliver() }
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
         if peerMessage.skipsWaitingInputs {
-            port.payloads.release(reserved)
+            release()
             return route(peerMessage)
         }
-        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger)) { [self] in
-            port.payloads.release(reserved)
+        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger), hasOwnLimit: hasOwnLimit) { [self] in
+            release()
             route(peerMessage)
         }
     }
@@ -713,8 +713,6 @@ package final class FrontLoop {
 
     /// The `effects` array is reused unless its capacity has grown beyond this limit.
     private static let keptEffects = 256
-    /// When this many effects are waiting to run, the loop stops delivering records for a full ``WaitingInputs`` queue.
-    private static let deferredEffects = 65_536
 
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
     private func executeEffects() {

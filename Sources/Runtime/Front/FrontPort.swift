@@ -107,21 +107,22 @@ package struct FrontPort: Sendable {
         case .dropped: break
         case .declined(let answer, let node, let sender): services.send(answer, to: node, loop: sender, from: index)
         case .replaced(let failure):
-            run { [requests] loop in
-                requests.release(failure: failure)
-                loop.deliver(failure, reserved: 0)
-            }
+            run { [requests] loop in loop.deliver(failure) { requests.release(failure: failure) } }
         }
     }
 
     private func enqueue(_ peerMessage: PeerMessage, countedAs kind: RequestBacklog.Kind?) {
         switch payloads.admit(peerMessage) {
         case .admitted(.instruction(let instruction), let reserved):
-            runBeforeNewRecords { loop, _ in loop.deliver(.instruction(instruction), reserved: reserved) }
+            runBeforeNewRecords { [payloads] loop, _ in
+                loop.deliver(.instruction(instruction)) { payloads.release(reserved) }
+            }
         case .admitted(let message, let reserved):
-            run { [requests] loop in
-                if let kind { requests.release(kind) }
-                loop.deliver(message, reserved: reserved)
+            run { [requests, payloads] loop in
+                loop.deliver(message, hasOwnLimit: kind != nil) {
+                    if let kind { requests.release(kind) }
+                    payloads.release(reserved)
+                }
             }
         case .declined(let answer, let node, let sender):
             run { [requests] loop in

@@ -50,7 +50,7 @@ package final class RequestBacklog: Sendable {
     }
 
     package enum Outcome: Sendable {
-        /// Queue the message. The loop must call ``RequestBacklog/release(_:)`` when it takes the message.
+        /// Queue the message. The loop must call ``RequestBacklog/release(_:)`` when it handles the message.
         case counted(as: Kind)
         /// Queue the message. The limit does not apply to its kind.
         case exempt
