@@ -92,6 +92,31 @@ struct DeliveryLagTests {
         expectPostponed(subscribe(.follow("t")) { bench.branch($0, of: connection) })
     }
 
+    @Test(
+        "serves a single subscriber from the log only if its checks are slow",
+        arguments: [
+            (HeaderCondition.Test.contains([98]), 8, false), (HeaderCondition.Test.contains([98]), 1_024, true),
+            (HeaderCondition.Test.isOneOf(HeaderCondition.Candidates([[98]])), 1_024, false),
+        ])
+    func slowChecks(test: HeaderCondition.Test, headerBytes: Int, isSlow: Bool) {
+        let misses = [HeaderCondition](repeating: .header("tag", test), count: 20)
+        let command = Command.follow("t", conditions: [.headers(.not(.any(misses)))])
+        let client = subscribe(command, count: 1) { bench.open($0, eve) }[0]
+        let header = MessageHeader(name: "tag", value: [UInt8](repeating: 97, count: headerBytes))
+        for number in 0..<400 {
+            let draft = Draft(
+                topic: topic("t"), event: "new-message", key: nil, publisher: "bob", source: "s9", messageID: nil,
+                timeToLive: nil, payload: Array("\(number)".utf8),
+                metadata: MessageMetadata(contentType: .json, headers: [header]))
+            _ = bench.ledger.publish([draft])
+        }
+        deliverBacklog()
+        #expect(bench.shard.counters[.postponements] == (isSlow ? 1 : 0))
+        bench.wait(.milliseconds(100))
+        bench.settle()
+        #expect(received(client) == Array(0..<400))
+    }
+
     @Test("serves consumers from the log")
     func consumers() { expectPostponed((0..<20).map(openConsumer)) }
 

@@ -247,13 +247,16 @@ package final class CatchUp {
     /// - Parameter sequence: the subscribers start to catch up once the loop has delivered this record. If they started
     ///   at once, they could be live again before the topic's next message.
     func postponeIndividualFeeds(
-        of topic: TopicIndex, _ postponement: Postponement, until sequence: UInt64, _ turn: inout Turn
+        of topic: TopicIndex, _ postponement: Postponement, judgingBy message: Message, until sequence: UInt64,
+        _ turn: inout Turn
     ) {
         let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
         let indexes = connections.compactMap { context.sessions.index(of: $0) }
+        var selected = SelectedMessage(message)
         let chosen = postponement.select(from: indexes, in: context.sessions) {
-            context.sessions[$0].feeds[topic]?.selectors?.count ?? 1
+            selected.steps(toCheck: context.sessions[$0].feeds[topic]?.selectors)
         }
+        turn.countUpdates(selected.checkingCost)
         guard !chosen.isEmpty else { return }
         if postponed.isEmpty { postponedUntil = sequence }
         turn.countUpdates(chosen.count)

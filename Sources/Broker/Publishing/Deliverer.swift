@@ -105,7 +105,7 @@ final class Deliverer: RecordDeliverer {
             let checks = deliver(item, message, topic, &turn)
             if checks >= costlyChecks, next < batch.count || backlog.hasMoreInMailbox {
                 let deliveries = Int(clamping: context.counters[.delivered] - deliveredBefore)
-                limitLag(after: item.sequence, topic, checks: checks, deliveries: deliveries, &turn)
+                limitLag(after: item.sequence, message, topic, checks: checks, deliveries: deliveries, &turn)
             }
             if checks > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
@@ -130,18 +130,21 @@ final class Deliverer: RecordDeliverer {
         catchUp.deliveryAdvanced(to: isBehind ? context.topics.deliveredThrough : .max, &turn)
     }
 
-    private func limitLag(after sequence: UInt64, _ topic: TopicIndex, checks: Int, deliveries: Int, _ turn: inout Turn)
-    {
+    private func limitLag(
+        after sequence: UInt64, _ message: Message, _ topic: TopicIndex, checks: Int, deliveries: Int,
+        _ turn: inout Turn
+    ) {
         let definition = context.topics[topic].definition
         let shared = context.topics[topic].listedCount - feeds.listedBranches(of: topic).count
         lag.count(sequence, of: definition, checks: checks, sends: max(0, deliveries - shared), context.ledger)
         guard let postponement = lag.postponement(sequence, of: definition, checks: checks) else {
             return
         }
-        catchUp.postponeIndividualFeeds(of: topic, postponement, until: lag.overloadEnd, &turn)
+        catchUp.postponeIndividualFeeds(of: topic, postponement, judgingBy: message, until: lag.overloadEnd, &turn)
     }
 
-    /// Delivers one message, and returns how many subscriptions or conditions it has checked one by one.
+    /// Delivers one message, and returns how many subscriptions or conditions it has checked one by one. A slow
+    /// check counts as several.
     private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
@@ -194,7 +197,7 @@ final class Deliverer: RecordDeliverer {
             feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
         }
         turn.countUpdates(selected.checkingCost)
-        return checks
+        return checks + selected.checkingCost
             + max(context.topics[topic].selective.count, selected.checkedSelectorCount, selected.checkedFieldCount)
     }
 

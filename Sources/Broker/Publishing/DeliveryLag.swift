@@ -6,10 +6,12 @@ import Model
 /// from the log is fairer, because the clients take turns.
 ///
 /// A subscriber that is switched to the log is *postponed*. It misses any message that expires before it is read. In a
-/// memory topic, that can be most of a long burst. So only clients with many subscriptions to the topic are postponed.
+/// memory topic, that can be most of a long burst. So a client is postponed only if its subscriptions to the topic
+/// are many, or slow to check.
 ///
 /// Work is counted in *steps*, not in time, so the load on the machine has no effect. Checking a message against a
-/// subscription is one step. Sending it to a subscriber that is served individually adds four more.
+/// subscription is one step. Sending it to a subscriber that is served individually adds four more. Large filters
+/// and tests of long headers add steps too (``SelectedMessage/checkingCost``).
 ///
 /// To measure the lag, this type marks the newest record, and counts the steps that the loop needs to reach it. If the
 /// count reaches the limit, the loop is *overloaded*. The overload ends when the loop has delivered all records that

@@ -100,7 +100,7 @@ package struct ShardSettings: Sendable {
 
     /// The limits on how far an event loop falls behind with its deliveries, in steps of work. See ``DeliveryLag``.
     package struct LagSettings: Sendable {
-        /// A message is costly if it is checked against at least this many subscriptions; default 16.
+        /// A message is costly if checking it against the subscriptions takes at least this many steps; default 16.
         package var costlyChecks = 16
         /// A loop is overloaded if a record waits for this many steps; default 500,000, which takes 0.2 to 1 s.
         package var steps = 500_000

@@ -10,12 +10,37 @@ package indirect enum HeaderCondition: Hashable, Sendable {
 
     package enum Test: Hashable, Sendable {
         case exists
-        case isOneOf(Set<[UInt8]>)
+        case isOneOf(Candidates)
         case starts(with: [UInt8])
         case ends(with: [UInt8])
         case contains([UInt8])
         /// The value is a number in this range.
         case isWithin(ClosedRange<Double>)
+
+        /// How many bytes of `value` the test examines at most.
+        fileprivate func examinedBytes(of value: [UInt8]) -> Int {
+            switch self {
+            case .exists: 0
+            case .starts(let part), .ends(let part): min(part.count, value.count)
+            case .isOneOf(let candidates): value.count <= candidates.longest ? value.count : 0
+            case .contains, .isWithin: value.count
+            }
+        }
+    }
+
+    /// The values that a header is compared with. A header that is longer than all of them is not examined. So a
+    /// publisher cannot make the comparison slow.
+    package struct Candidates: Hashable, Sendable {
+        fileprivate let values: Set<[UInt8]>
+        /// The size of the longest value in bytes.
+        fileprivate let longest: Int
+
+        package init(_ values: [[UInt8]]) {
+            self.values = Set(values)
+            longest = values.map(\.count).max() ?? 0
+        }
+
+        fileprivate func contains(_ value: [UInt8]) -> Bool { value.count <= longest && values.contains(value) }
     }
 
     /// The maximum size of a header value that can be tested, in bytes. A longer value fails every test except
@@ -35,9 +60,10 @@ package indirect enum HeaderCondition: Hashable, Sendable {
         case .header(let name, let test):
             guard let value = headers.value(of: name) else { return false }
             guard value.count <= Self.valueLimit else { return test == .exists }
+            headers.countExamined(bytes: test.examinedBytes(of: value))
             return switch test {
             case .exists: true
-            case .isOneOf(let values): values.contains(value)
+            case .isOneOf(let candidates): candidates.contains(value)
             case .starts(let prefix): value.starts(with: prefix)
             case .ends(let suffix): value.suffix(suffix.count).elementsEqual(suffix)
             case .contains(let part): Self.contains(part, in: value)
@@ -77,7 +103,7 @@ package indirect enum HeaderCondition: Hashable, Sendable {
             let size = overhead + name.utf8.count
             return switch test {
             case .exists, .isWithin: size
-            case .isOneOf(let values): values.reduce(size) { $0 + overhead + $1.count }
+            case .isOneOf(let candidates): candidates.values.reduce(size) { $0 + overhead + $1.count }
             case .starts(let part), .ends(let part), .contains(let part): size + part.count
             }
         }

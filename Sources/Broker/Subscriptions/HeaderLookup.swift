@@ -11,6 +11,8 @@ struct HeaderLookup {
     private let headers: [MessageHeader]
     private var searchedCount = 0
     private var values: [Name: [UInt8]]?
+    /// How many bytes of header values the conditions have examined so far.
+    private(set) var examinedBytes = 0
 
     /// A name that is hashed and compared as bytes, like in ``MessageHeader/isNamed(_:)``.
     private struct Name: Hashable {
@@ -25,6 +27,8 @@ struct HeaderLookup {
     }
 
     init(_ message: Message) { headers = message.headers }
+
+    mutating func countExamined(bytes: Int) { examinedBytes += bytes }
 
     mutating func value(of name: String) -> [UInt8]? {
         if searchedCount < Self.searchLimit {

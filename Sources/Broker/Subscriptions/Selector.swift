@@ -186,6 +186,9 @@ struct SelectorStore {
 /// Wraps a message while it is matched against the selectors of many subscribers. Caches what all these checks need,
 /// such as the parsed payload.
 package struct SelectedMessage {
+    /// Examining this many bytes of header values takes about as long as delivering a message to one receiver.
+    private static let headerBytesPerDelivery = 256
+
     let message: Message
     /// If the message is a report about a scheduled job: who may read it. This is computed for the first subscriber and
     /// reused for the others.
@@ -194,8 +197,8 @@ package struct SelectedMessage {
     package private(set) var checkedFieldCount = 0
     /// The total number of selectors that were passed to ``passes(_:)``.
     private(set) var checkedSelectorCount = 0
-    /// The estimated work of all calls of ``passes(_:)``, counted in deliveries.
-    private(set) var checkingCost = 0
+    /// The part of ``checkingCost`` that depends only on the size of the selectors.
+    private var selectorCost = 0
     private var headers: HeaderLookup
     private var content: JSONMembers?
     private var isScanned = false
@@ -208,11 +211,21 @@ package struct SelectedMessage {
         headers = HeaderLookup(message)
     }
 
+    /// The estimated work of all calls of ``passes(_:)``, counted in deliveries.
+    var checkingCost: Int { selectorCost + headers.examinedBytes / Self.headerBytesPerDelivery }
+
+    /// Measures the work of checking the message for one subscriber, in the steps of ``DeliveryLag``.
+    mutating func steps(toCheck selectors: [Selector]?) -> Int {
+        let costBefore = checkingCost
+        _ = passes(selectors)
+        return (selectors?.count ?? 1) + checkingCost - costBefore
+    }
+
     /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
     package mutating func passes(_ selectors: [Selector]?) -> Bool {
         guard let selectors else { return true }
         checkedSelectorCount += selectors.count
-        checkingCost += selectors.checkingCost
+        selectorCost += selectors.checkingCost
         return selectors.contains { hasEvent(of: $0) && $0.acceptsHeaders(&headers) && hasFields(of: $0) }
     }
 

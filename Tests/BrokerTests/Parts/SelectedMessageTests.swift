@@ -46,7 +46,7 @@ struct SelectedMessageTests {
     func headers() throws {
         var selected = makeSelected(headers: [("a", "1"), ("a", "2"), (":hidden", "1"), ("\u{E9}", "1")])
         let selectors = try ["a", ":hidden", "\u{E9}", "e\u{301}", "b"].map {
-            try Broker.Selector([.headers(.header($0, .isOneOf([[49]])))], limit: 1_000)
+            try Broker.Selector([.headers(.header($0, .isOneOf(HeaderCondition.Candidates([[49]]))))], limit: 1_000)
         }
         for _ in 0..<100 {
             let results = selectors.map { selected.passes([$0]) }

@@ -39,8 +39,8 @@ struct CentrifugoTagFilter {
         }
         let test: HeaderCondition.Test =
             switch name {
-            case "eq", "neq": .isOneOf([Array(value.utf8)])
-            case "in", "nin": .isOneOf(Set(try node.texts("vals", 5).map { Array($0.utf8) }))
+            case "eq", "neq": .isOneOf(HeaderCondition.Candidates([Array(value.utf8)]))
+            case "in", "nin": .isOneOf(HeaderCondition.Candidates(try node.texts("vals", 5).map { Array($0.utf8) }))
             case "ex", "nex": .exists
             case "sw": .starts(with: Array(value.utf8))
             case "ew": .ends(with: Array(value.utf8))
