@@ -73,7 +73,8 @@ final class CommandGate {
 }
 
 extension Refusal {
-    /// The answer to a request that cannot wait, but needs records that the event loop has not delivered yet.
+    /// The answer to a request that cannot wait, but needs records that the event loop has not delivered yet. It is
+    /// also the answer to a presence change while too many presence events wait for an event loop.
     package static let loopIsBehind = Refusal.unavailable("this node is busy with earlier messages: try again")
 
     /// The answer to a new subscription while the node is critically short of memory.

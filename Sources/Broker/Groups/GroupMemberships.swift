@@ -63,12 +63,21 @@ package struct GroupMemberships {
         return joined.hasRoom(for: key, user: user, limit: limit) ? nil : .consumerGroupLimit(limit, isPerTopic: true)
     }
 
+    /// Whether a connection is already announced as a member of this group, with this timeout.
+    func hasJoined(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant) -> Bool {
+        clients[participant.connection]?.groups[key.topic]?.announcement
+            == announcement(of: participant, in: key, ackTimeout: ackTimeout)
+    }
+
+    private func announcement(of participant: Participant, in key: GroupKey, ackTimeout: Duration) -> [UInt8] {
+        let address = ConnectionAddress(participant, at: location)
+        return GroupMemberAnnouncement(key: key, address: address, ackTimeout: ackTimeout).encoded
+    }
+
     /// Announces a connection as a group member. The connection receives no messages until its subscription is active.
     package mutating func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
         let (connection, topic) = (participant.connection, key.topic)
-        let announcement = GroupMemberAnnouncement(
-            key: key, address: ConnectionAddress(participant, at: location), ackTimeout: ackTimeout
-        ).encoded
+        let announcement = announcement(of: participant, in: key, ackTimeout: ackTimeout)
         let before = clients[connection]?.groups[topic]
         guard before?.announcement != announcement else { return }
         if before == nil { counts.add(to: connection, user: participant.user) }

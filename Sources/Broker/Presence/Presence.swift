@@ -63,6 +63,9 @@ package struct Presence {
 
     // MARK: Members
 
+    /// Whether a connection is a member of any topic.
+    func isMember(_ connection: ConnectionID) -> Bool { members[connection] != nil }
+
     /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
     /// - Parameter announced: the number of presence entries that already count towards this event loop's limit.

@@ -155,12 +155,16 @@ final class PresenceHandler {
     func setState(
         _ name: TopicName, _ state: [UInt8], _ reference: RequestReference, _ participant: Participant,
         _ turn: inout Turn
-    ) { presence.setState(name, state, reference, participant, &turn) }
+    ) {
+        if context.hasPresenceBacklog() { return turn.refuse(.loopIsBehind, participant.connection, reference) }
+        presence.setState(name, state, reference, participant, &turn)
+    }
 
     /// Call this when a connection logs in as another user. Such a login is a presence change, and presence changes
-    /// have a rate limit. Returns false if the login exceeds that limit.
-    func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
-        presence.chargeUserChange(of: participant, at: now)
+    /// have a rate limit. Returns a refusal if the login exceeds that limit, or if too many presence events wait.
+    func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Refusal? {
+        if presence.isMember(participant.connection), context.hasPresenceBacklog() { return .loopIsBehind }
+        return presence.chargeUserChange(of: participant, at: now) ? nil : .rateLimited
     }
 
     /// Updates a session's presence entries after it has authenticated as a different user.

@@ -177,8 +177,10 @@ final class SessionHandler {
             if context.sessions[sessionIndex].isUnauthenticated { endUnauthenticated(sessionIndex, refusal, &turn) }
         case .success(let principal):
             let before = context.sessions[sessionIndex].participant
-            guard principal.user == before.user || presence.chargeUserChange(of: before, at: turn.now.monotonic) else {
-                return turn.refuse(.rateLimited, connection, reference)
+            if principal.user != before.user,
+                let refusal = presence.chargeUserChange(of: before, at: turn.now.monotonic)
+            {
+                return turn.refuse(refusal, connection, reference)
             }
             authenticate(sessionIndex, as: principal, reference, &turn)
         }

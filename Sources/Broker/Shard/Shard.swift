@@ -56,11 +56,12 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     ///     you set a limit, check ``isBehind`` after each input, and use ``WaitingInputs``.
     ///   - fence: lets other threads hold back new records.
     ///   - hasMemory: returns whether the node can spare this many bytes for subscriptions. It must not call the shard.
+    ///   - hasPresenceBacklog: returns whether too many presence events wait for any event loop of the node.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max, fence: DeliveryFence = DeliveryFence(),
-        hasMemory: @escaping (Int) -> Bool = { _ in true }
+        hasMemory: @escaping (Int) -> Bool = { _ in true }, hasPresenceBacklog: @escaping () -> Bool = { false }
     ) {
         precondition(settings.reads.perConnection > 0, "a connection must be able to catch up")
         precondition(
@@ -69,7 +70,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         agenda = Agenda(after: Self.firstNumber(at: location))
         context = ShardContext(
             settings: settings, access: access, ledger: ledger, location: location, topics: topics, heads: heads,
-            deliveredThrough: deliveredThrough, hasMemory: hasMemory)
+            deliveredThrough: deliveredThrough, hasMemory: hasMemory, hasPresenceBacklog: hasPresenceBacklog)
         consumers = Consumers()
         let topicWork = TopicWork(topicsPerTurn: settings.topics.perTurn)
         authorizer = Authorizer(context: context)

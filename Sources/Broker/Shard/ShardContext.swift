@@ -28,6 +28,9 @@ package final class ShardContext {
     let ledger: any Ledger
     /// Returns whether the node can spare this many bytes for subscriptions.
     let hasMemory: (Int) -> Bool
+    /// Returns whether too many presence events wait for any event loop of the node. Clients may then leave topics and
+    /// groups, but may not join them or change their presence.
+    let hasPresenceBacklog: () -> Bool
     private(set) var access: AccessPolicy
     private(set) var peers = Peers()
 
@@ -42,9 +45,11 @@ package final class ShardContext {
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
-        deliveredThrough: UInt64 = 0, hasMemory: @escaping (Int) -> Bool = { _ in true }
+        deliveredThrough: UInt64 = 0, hasMemory: @escaping (Int) -> Bool = { _ in true },
+        hasPresenceBacklog: @escaping () -> Bool = { false }
     ) {
         self.hasMemory = hasMemory
+        self.hasPresenceBacklog = hasPresenceBacklog
         self.settings = settings
         self.access = access
         self.ledger = ledger

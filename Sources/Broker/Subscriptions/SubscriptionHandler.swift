@@ -95,6 +95,9 @@ final class SubscriptionHandler {
             }
             if command.group != nil, let refusal = groups.groupRefusal(filter, command, sessionIndex) { throw refusal }
             if command.responds, let refusal = requests.respondRefusal(filter, sessionIndex) { throw refusal }
+            if context.hasPresenceBacklog(), causesPresenceEvent(command, filter, sessionIndex) {
+                throw Refusal.loopIsBehind
+            }
             if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
         } catch {
@@ -114,6 +117,23 @@ final class SubscriptionHandler {
         context.sessions[sessionIndex].deferReply()
         context.subscriptions.insertTask(task, as: id, of: sessionIndex, &context.sessions)
         if task.interest == nil { continueSubscribing(id, &turn) }
+    }
+
+    /// Whether all event loops must be told about a subscription. This is so for a new responder, a new or changed
+    /// member of a queue group, a new member of a topic, and a new subscriber who is included in the subscriber count.
+    private func causesPresenceEvent(_ command: Command.Subscribe, _ filter: TopicFilter, _ sessionIndex: SessionIndex)
+        -> Bool
+    {
+        if command.responds, context.sessions[sessionIndex].subscriptions[filter]?.responds != true { return true }
+        if let group = command.group, let name = filter.exact {
+            let participant = context.sessions[sessionIndex].participant
+            guard groupMembers.memberships.hasJoined(GroupKey(name, group), ackTimeout: group.timeout, participant)
+            else { return true }
+        }
+        let (isMember, isCounted) = (command.presence == .member, command.channel.occupancy.contains(.counted))
+        guard isMember || isCounted else { return false }
+        guard let old = context.sessions[sessionIndex].subscriptions[filter] else { return true }
+        return (isMember && old.presence != .member) || (isCounted && !old.occupancy.contains(.counted))
     }
 
     private func mayFollow(

@@ -109,7 +109,8 @@ package final class FrontLoop {
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
             heads: start.heads, deliveredThrough: start.deliveredThrough,
             receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence,
-            hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true })
+            hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true },
+            hasPresenceBacklog: { services.hasPresenceBacklog })
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -522,6 +523,7 @@ package final class FrontLoop {
     }
 
     private func enqueuePresence(_ events: [PresenceEvent]) {
+        port.presence.release(events)
         var routing: [PresenceEvent] = []
         for event in events {
             switch event.key.scope.kind {

@@ -20,6 +20,8 @@ package struct FrontPort: Sendable {
     private let requests = RequestBacklog()
     /// Limits the total size of the typing events that wait for this loop.
     let typing = TypingBudget()
+    /// Measures the other presence events that wait for this loop.
+    let presence = PresenceBacklog()
     let fence = DeliveryFence()
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
@@ -88,6 +90,7 @@ package struct FrontPort: Sendable {
     package func presenceChanged(_ reported: [PresenceEvent]) {
         let events = typing.admit(reported)
         guard !events.isEmpty else { return }
+        presence.add(events)
         // A new member of a group must get the messages that are published after it has joined.
         guard events.contains(where: { [.groupMember, .sharingConsumer].contains($0.key.scope.kind) }) else {
             return run { $0.presenceChanged(events) }

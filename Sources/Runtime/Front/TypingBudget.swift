@@ -8,9 +8,6 @@ import Synchronization
 /// admitted, its stop is always admitted too. Otherwise, clients would show the indicator forever. These stops can
 /// exceed the budget, but only by one event for each active indicator.
 package final class TypingBudget: Sendable {
-    /// The approximate memory of a queued event in bytes, without its names and its state.
-    private static let eventOverhead = 256
-
     private let limit: Int
     private let state = Mutex(State())
 
@@ -35,7 +32,7 @@ package final class TypingBudget: Sendable {
             case .updated: isAdmitted = hasRoom && !skipped.contains(indicator)
             case .left: isAdmitted = skipped.remove(indicator) == nil
             }
-            if isAdmitted { waitingBytes += TypingBudget.byteCount(of: event) }
+            if isAdmitted { waitingBytes += event.queuedByteCount }
             return isAdmitted
         }
     }
@@ -58,11 +55,6 @@ package final class TypingBudget: Sendable {
     /// Call this when the loop takes an admitted event from its queue.
     package func release(_ event: PresenceEvent) {
         guard event.key.scope.kind == .typing else { return }
-        state.withLock { $0.waitingBytes -= Self.byteCount(of: event) }
-    }
-
-    private static func byteCount(of event: PresenceEvent) -> Int {
-        let names = event.key.scope.topic.text.utf8.count + event.entry.user.utf8.count
-        return eventOverhead + names + event.entry.state.count
+        state.withLock { $0.waitingBytes -= event.queuedByteCount }
     }
 }

@@ -60,6 +60,8 @@ extension Engine: NodeServices {
 
     package func announce(_ changes: [PresenceChange]) { control.post(.presence(changes)) }
 
+    package var hasPresenceBacklog: Bool { loops.all.contains { $0.presence.isFull } }
+
     package func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void) {
         control.confirmAnnouncements(loop: loop, id: allocateInterestID(), confirmed: confirmed)
     }

@@ -37,6 +37,9 @@ package protocol NodeServices: Sendable {
     /// typing. Every loop receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
     func announce(_ changes: [PresenceChange])
 
+    /// Whether too many presence events wait for any event loop of this node (``PresenceBacklog``).
+    var hasPresenceBacklog: Bool { get }
+
     /// Calls `confirmed` when every reachable member has acknowledged all earlier subscription and presence changes.
     func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void)
 
@@ -110,6 +113,9 @@ package protocol NodeServices: Sendable {
 }
 
 extension NodeServices {
+    /// By default, a node never reports a backlog of presence events.
+    package var hasPresenceBacklog: Bool { false }
+
     /// Describes one topic.
     func describe(_ topic: TopicDefinition, reply: @escaping @Sendable (Result<TopicDescription, Refusal>) -> Void) {
         describe([topic]) { result in reply(result.map { $0[0] }) }

@@ -27,7 +27,7 @@ final class SharingHandler {
         if let state = id.filter.exact.flatMap({ context.topics[$0] }), !state.isShareable {
             return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" works only with ordinary streams")
         }
-        return capacityRefusal(of: member)
+        return capacityRefusal(of: member) ?? (context.hasPresenceBacklog() ? .loopIsBehind : nil)
     }
 
     private static func checkSize(ofAnnouncement state: [UInt8]) throws(Refusal) {
