@@ -170,12 +170,12 @@ extension Log {
             let partition = sequenced.record.partition(of: message)
             return topics[valueAt: index].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
         }
-        var dropped: [Entry] = []
+        var dropped = DeadBytes()
         let owner: String = topics[valueAt: index].ring?.owner ?? registry.topic(message.topic)?.owner ?? ""
         let (isNew, change) = topics[valueAt: index].appendToRing(
             sequenced, message, owner: owner, messages: settings.ringMessages, bytes: settings.ringBytes,
             dropped: &dropped)
-        for entry in dropped { markDead(entry) }
+        markDead(dropped)
         guard isNew else { return }
         ringUsage.append(key, owner: owner, sequence: sequenced.sequence, change: change)
         while let oldest = ringUsage.popExcess() {
@@ -192,9 +192,9 @@ extension Log {
         if registry.topic(key.name)?.durability == .disk {
             return ringUsage.subtract(topics[key]?.dropFromRingKeepingDisk() ?? 0, owner: owner)
         }
-        var dropped: [Entry] = []
+        var dropped = DeadBytes()
         if let cost = topics[key]?.dropFromRing(into: &dropped) { ringUsage.subtract(cost, owner: owner) }
-        for entry in dropped { markDead(entry) }
+        markDead(dropped)
     }
 
     /// Applies a purge record to the registry. If the purge deletes a known topic, also drops that topic's indexes.
@@ -223,8 +223,12 @@ extension Log {
 
     /// Subtracts the size of a dropped message from the `liveBytes` of its segment.
     mutating func markDead(_ entry: Entry) {
-        guard entry.segment > 0, entry.flags.isDisjoint(with: [.expired, .damaged]) else { return }
-        segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
+        if entry.countsAsLive { segments.subtractLiveBytes(Int(entry.size), from: entry.segment) }
+    }
+
+    /// Subtracts the sizes of dropped messages from the `liveBytes` of their segments.
+    mutating func markDead(_ bytes: DeadBytes) {
+        for (segment, size) in bytes.bySegment { segments.subtractLiveBytes(size, from: segment) }
     }
 
     /// Skips a range of journal positions whose records a peer has reported as gone. The log marks the positions as

@@ -15,6 +15,13 @@ extension MessageIndex {
             size: message.size + 40, holeAfter: nil)
     }
 
+    /// Expires messages, and returns their local sequence numbers.
+    fileprivate mutating func expiredSequences(at now: WallTime) -> [UInt64] {
+        var sequences: [UInt64] = []
+        expire(at: now) { sequences.append($0.sequence) }
+        return sequences
+    }
+
     fileprivate var encoded: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 256)
         encode(into: &writer)
@@ -41,7 +48,7 @@ struct MessageIndexTests {
         let item = author.message()
         let (first, second) = (index.add(item), index.add(item))
         var dropped: [Entry] = []
-        index.dropOldest(into: &dropped) { _, _ in true }
+        index.dropOldest(while: { _, _ in true }, onDrop: { dropped.append($0) })
         let third = index.add(item)
         #expect(first && !second && !third)
         #expect(dropped.count == 1 && index.count == 0 && index.bytes == 0)
@@ -53,15 +60,28 @@ struct MessageIndexTests {
         index.add(author.message(.second, time: 1_000))
         index.add(author.message(.first, time: 1_000))
         var dropped: [Entry] = []
-        index.dropOldest(into: &dropped) { index, _ in index.count > 1 }
+        index.dropOldest(while: { index, _ in index.count > 1 }, onDrop: { dropped.append($0) })
         #expect(dropped.map(\.sequence) == [3, 2])
+    }
+
+    @Test("hands over each dropped message before it looks at the next one")
+    mutating func dropsOneByOne() {
+        for _ in 0..<1_000 { index.add(author.message()) }
+        var (reported, mostHeldBack) = (0, 0)
+        index.dropOldest { index, _ in
+            mostHeldBack = max(mostHeldBack, 1_000 - index.count - reported)
+            return true
+        } onDrop: { _ in
+            reported += 1
+        }
+        #expect(reported == 1_000 && mostHeldBack == 0)
     }
 
     @Test("reports each expired message once")
     mutating func expiry() {
         for expiry: Int64? in [2_000, nil, 3_000] { index.add(author.message(expiry: expiry)) }
         var expired: [[UInt64]] = []
-        for time: Int64 in [1_999, 2_000, 2_000, 9_000] { expired.append(index.expire(at: .at(time)).map(\.sequence)) }
+        for time: Int64 in [1_999, 2_000, 2_000, 9_000] { expired.append(index.expiredSequences(at: .at(time))) }
         #expect(expired == [[], [1], [], [3]] && !index.needsMaintenance)
     }
 
@@ -86,8 +106,8 @@ struct MessageIndexTests {
         #expect(decoded.entry(of: Origin.first.partition, offset: 2)?.position == 200)
         decoded.add(author.message(.second, time: 1_500, id: "x"))
         #expect(decoded.entry(of: Origin.second.partition, offset: 1)?.flags.contains(.hiddenFromHistory) == true)
-        let expired = decoded.expire(at: .at(2_000))
-        #expect(expired.map(\.sequence) == [2])
+        let expired = decoded.expiredSequences(at: .at(2_000))
+        #expect(expired == [2])
     }
 }
 

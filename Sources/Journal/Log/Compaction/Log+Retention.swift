@@ -25,16 +25,18 @@ extension Log {
         let retention = definition.settings.retention
         guard retention != .unlimited, definition.kind == .stream else { return }
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
-        var dropped: [Entry] = []
+        var dropped = DeadBytes()
         let oldest = retention.seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
         if definition.durability == .memory, let index = topics.position(of: key), topics[valueAt: index].ring != nil {
             return shortenRing(at: index, to: retention, oldest: oldest)
         }
-        topics[key]?.dropOldest(into: &dropped) { topic, entry in
+        topics[key]?.dropOldest { topic, entry in
             UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
                 || entry.time.wall.milliseconds < oldest
+        } onDrop: {
+            dropped.add($0)
         }
-        for entry in dropped { markDead(entry) }
+        markDead(dropped)
     }
 
     private mutating func shortenRing(at index: Int, to retention: Retention, oldest: Int64) {
@@ -43,12 +45,12 @@ extension Log {
             return UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
                 || ring[0].record.time.wall.milliseconds < oldest
         }
-        var dropped: [Entry] = []
+        var dropped = DeadBytes()
         let owner = topics[valueAt: index].ring?.owner ?? ""
         while isExcessive(topics[valueAt: index]), topics[valueAt: index].count > 0 {
             ringUsage.subtract(topics[valueAt: index].dropFirstArrived(into: &dropped), owner: owner)
         }
-        for entry in dropped { markDead(entry) }
+        markDead(dropped)
     }
 
     /// Drops the messages that exceed a retention limit or whose time to live has passed.
@@ -58,10 +60,9 @@ extension Log {
             if let definition = entry.live { enforceRetention(of: definition, at: now) }
         }
         for key in topics.needingMaintenance {
-            let expired = topics[key]!.expire(at: now)
-            for entry in expired where entry.segment > 0 && !entry.flags.contains(.damaged) {
-                segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
-            }
+            var expired = DeadBytes()
+            topics[key]?.expire(at: now) { expired.add($0) }
+            markDead(expired)
             topics[key]?.pruneDuplicates()
             for entry in topics[key]!.dropSuperseded(durable: durableThrough) { markDead(entry) }
         }

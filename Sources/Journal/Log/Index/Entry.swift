@@ -36,6 +36,9 @@ package struct Entry: Sendable {
         static let superseded: Flags = [.hiddenFromHistory, .hiddenFromSubscribers, Flags(rawValue: 32)]
     }
 
+    /// Whether the message counts towards the `liveBytes` of a segment.
+    var countsAsLive: Bool { segment > 0 && flags.isDisjoint(with: [.expired, .damaged]) }
+
     func isExpired(at now: WallTime) -> Bool { expiry <= now.milliseconds }
 }
 

@@ -81,11 +81,11 @@ package struct MessageIndex: Sendable {
     /// Appends a message to the ring buffer, then drops the oldest messages until the buffer is within its limits.
     /// Returns whether the message is new, and the change in the buffer's size in bytes.
     ///
-    /// - Parameter dropped: receives the index entries of dropped messages that are stored on disk. A memory topic
+    /// - Parameter dropped: receives the sizes of dropped messages that are stored on disk. A memory topic
     ///   normally has no such messages. It can have them if two nodes created the topic at the same time, one of them
     ///   as a disk topic.
     mutating func appendToRing(
-        _ sequenced: Sequenced, _ message: Message, owner: String, messages: Int, bytes: Int, dropped: inout [Entry]
+        _ sequenced: Sequenced, _ message: Message, owner: String, messages: Int, bytes: Int, dropped: inout DeadBytes
     ) -> (isNew: Bool, change: Int) {
         if ring == nil { extras.value.ring = RecordBuffer(owner: owner) }
         guard
@@ -108,11 +108,11 @@ package struct MessageIndex: Sendable {
 
     /// Drops the message that arrived first. Returns the number of bytes freed in the ring buffer; 0 if the message was
     /// on disk.
-    mutating func dropFirstArrived(into dropped: inout [Entry]) -> Int {
+    mutating func dropFirstArrived(into dropped: inout DeadBytes) -> Int {
         guard let number = firstArrived() else { return 0 }
         let entry = partitions[number].removeFirst()
         forget(entry)
-        if entry.segment > 0 { dropped.append(entry) }
+        dropped.add(entry)
         var cost = 0
         while let oldest = ring?.oldest, oldest <= entry.sequence { cost += extras.value.ring!.removeFirst().cost }
         return cost
@@ -120,7 +120,7 @@ package struct MessageIndex: Sendable {
 
     /// Drops the oldest message in the ring buffer. If the topic has even older messages on disk, drops those too.
     /// Returns the number of bytes freed in the ring buffer.
-    mutating func dropFromRing(into dropped: inout [Entry]) -> Int {
+    mutating func dropFromRing(into dropped: inout DeadBytes) -> Int {
         guard let oldest = ring?.oldest else { return 0 }
         while let number = firstArrived(), partitions[number][0].sequence <= oldest {
             let cost = dropFirstArrived(into: &dropped)
@@ -315,9 +315,11 @@ package struct MessageIndex: Sendable {
 
     /// Drops messages, oldest first, while `isExcessive` returns true. Messages with the same time are ordered by
     /// origin.
-    package mutating func dropOldest(into dropped: inout [Entry], while isExcessive: (MessageIndex, Entry) -> Bool) {
+    package mutating func dropOldest(while isExcessive: (MessageIndex, Entry) -> Bool, onDrop: (Entry) -> Void) {
         while let number = oldestPartition(), isExcessive(self, partitions[number][0]) {
-            dropFirst(of: number, into: &dropped)
+            let entry = partitions[number].removeFirst()
+            forget(entry)
+            onDrop(entry)
         }
     }
 
@@ -331,12 +333,6 @@ package struct MessageIndex: Sendable {
             first = number
         }
         return first
-    }
-
-    private mutating func dropFirst(of number: Int, into dropped: inout [Entry]) {
-        let entry = partitions[number].removeFirst()
-        forget(entry)
-        dropped.append(entry)
     }
 
     private mutating func forget(_ entry: Entry) {
@@ -362,19 +358,17 @@ package struct MessageIndex: Sendable {
         return oldest
     }
 
-    /// Marks newly expired messages and returns their entries.
-    package mutating func expire(at now: WallTime) -> [Entry] {
-        guard expiring > 0 else { return [] }
-        var expired: [Entry] = []
+    /// Marks newly expired messages. Calls `onExpiry` with each entry as it was before.
+    package mutating func expire(at now: WallTime, onExpiry: (Entry) -> Void) {
+        guard expiring > 0 else { return }
+        var expiredCount = 0
         for number in partitions.indices {
-            for index in partitions[number].indices(expiredAt: now) {
-                let entry = partitions[number][index]
-                partitions[number][index].flags.insert(.expired)
-                expired.append(entry)
+            partitions[number].expire(at: now) { entry in
+                expiredCount += 1
+                onExpiry(entry)
             }
         }
-        extras.value.expiring -= expired.count
-        return expired
+        extras.value.expiring -= expiredCount
     }
 
     /// Removes each entry of the given segment if `isDead` returns true for that entry.

@@ -63,8 +63,7 @@ struct PartitionIndex: Sendable {
 
     /// Inserts repaired entries, sorted by offset. Returns those that were inserted.
     mutating func restore(_ entries: [Entry]) -> [Entry] {
-        var merged: [Entry] = []
-        merged.reserveCapacity(count + entries.count)
+        var merged = PackedList<Entry>()
         var taken: [Entry] = []
         var next = 0
         for entry in entries where entry.offset > droppedThrough {
@@ -86,7 +85,7 @@ struct PartitionIndex: Sendable {
             merged.append(self[next])
             next += 1
         }
-        storage = PackedList(merged)
+        storage = merged
         return taken
     }
 
@@ -138,15 +137,17 @@ struct PartitionIndex: Sendable {
             .filter { storage[$0].segment == segment }
     }
 
-    /// The indices of the entries that have expired by `now`, but are not flagged as `expired` yet. They are in
-    /// ascending order.
-    func indices(expiredAt now: WallTime) -> [Int] {
+    /// Flags the entries that have expired by `now`. Calls `onExpiry` with each newly flagged entry as it was before.
+    mutating func expire(at now: WallTime, onExpiry: (Entry) -> Void) {
         let time = Entry.column(ofExpiry: now.milliseconds)
-        return storage.indices { $0.bounds(ofColumn: Entry.Column.expiry).lowerBound <= time }
-            .filter { index in
-                let entry = storage[index]
-                return entry.isExpired(at: now) && !entry.flags.contains(.expired)
-            }
+        let candidates = storage.indices { $0.bounds(ofColumn: Entry.Column.expiry).lowerBound <= time }
+        for index in candidates {
+            var entry = storage[index]
+            guard entry.isExpired(at: now), !entry.flags.contains(.expired) else { continue }
+            onExpiry(entry)
+            entry.flags.insert(.expired)
+            storage[index] = entry
+        }
     }
 
     /// Counts the entries in `range` that history shows: those that are not expired, hidden or damaged.
