@@ -47,6 +47,17 @@ struct CompactionTests {
         #expect(try log.compact(at: .at(2_000)).dropped > 0)
     }
 
+    @Test("searches each topic once, however many segments it deletes")
+    mutating func manyDeadSegments() throws {
+        var log = try Log.open(storage, settings: .small).log
+        let names = (0..<20).map { TopicName.topic("topic/\($0)") }
+        try log.store([author.creation()] + names.map { author.creation($0) })
+        for _ in 0..<300 { try log.store([author.message()]) }
+        try log.store(names.map { author.message(topic: $0) } + [author.destruction()])
+        let done = try log.compact(at: .at(2_000))
+        #expect(done.dropped > 5 && done.searchedTopics == names.count * (1 + done.rewritten))
+    }
+
     @Test("leaves no data unsynced that a concurrent sync reports as durable", arguments: 1...20 as ClosedRange<UInt64>)
     mutating func durable(seed: UInt64) throws {
         var random = RandomSource(seed: seed)

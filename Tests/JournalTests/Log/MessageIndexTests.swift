@@ -77,6 +77,20 @@ struct MessageIndexTests {
         #expect(reported == 1_000 && mostHeldBack == 0)
     }
 
+    @Test("checks each entry once when it removes several batches of entries", arguments: [1, 2] as [UInt64])
+    mutating func removalInBatches(step: UInt64) {
+        for _ in 0..<10_000 { index.add(author.message()) }
+        var checked = 0
+        index.remove(inSegments: [1, 7]) { entry in
+            checked += 1
+            return entry.sequence % step == 0
+        }
+        let offsets: ClosedRange<UInt64> = 1...10_000
+        let kept = offsets.filter { index.entry(of: Origin.first.partition, offset: $0) != nil }
+        #expect(checked == 10_000 && index.count == kept.count)
+        #expect(kept == offsets.filter { $0 % step != 0 })
+    }
+
     @Test("reports each expired message once")
     mutating func expiry() {
         for expiry: Int64? in [2_000, nil, 3_000] { index.add(author.message(expiry: expiry)) }

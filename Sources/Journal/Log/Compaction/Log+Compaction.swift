@@ -61,12 +61,9 @@ extension Log {
             throw error
         }
         compaction.lengths = outcome.lengths
-        for number in ticket.dead where segments.contains(number) && !isInRepair(number) {
-            try drop(number)
-            done.dropped += 1
-        }
+        try drop(ticket.dead.filter { segments.contains($0) && !isInRepair($0) }, into: &done)
         if let number = outcome.suspect { markSuspect(number) }
-        if let draft = outcome.draft, try install(draft) { done.rewritten += 1 }
+        if let draft = outcome.draft, try install(draft, into: &done) { done.rewritten += 1 }
     }
 
     /// Collects what must be written for a compaction. Returns nil if there is nothing to do.
@@ -84,7 +81,7 @@ extension Log {
         // the segment is closed, because the disk may be full by the time we want to delete the segment.
         let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
         var kept = SegmentLengths()
-        for number in closedSegments where !dead.contains(number) {
+        for number in Set(closedSegments).subtracting(dead) {
             kept.lengths[segments[number].firstSequence] = segments[number].size
         }
         let needsCheckpoint = !dead.isEmpty || sparse != nil || isUncovered
@@ -123,7 +120,9 @@ extension Log {
 
     /// Replaces a segment with its rewritten version. Returns false if damage was found in the segment while it was
     /// being rewritten.
-    private mutating func install(_ draft: SegmentDraft) throws(StorageError) -> Bool {
+    private mutating func install(_ draft: SegmentDraft, into done: inout CompactionSummary) throws(StorageError)
+        -> Bool
+    {
         let number = draft.segment.number
         guard segments.contains(number), !isInRepair(number) else {
             try storage.remove(SegmentRewriting.draftName(of: draft.segment))
@@ -132,7 +131,7 @@ extension Log {
         try storage.rename(SegmentRewriting.draftName(of: draft.segment), to: draft.segment.name)
         syncProgress.markDirectoryDirty()
         segments[number] = draft.segment
-        forgetEntries(of: number) { $0.flags.contains(.expired) || $0.flags.contains(.damaged) }
+        forgetEntries(of: [number], into: &done) { $0.flags.contains(.expired) || $0.flags.contains(.damaged) }
         for location in draft.locations {
             let isLive =
                 topics[location.topic]?.move(
@@ -143,16 +142,26 @@ extension Log {
         return true
     }
 
-    private mutating func drop(_ number: UInt32) throws(StorageError) {
-        forgetEntries(of: number) { _ in true }
-        repairs.damaged[number] = nil
-        repairs.suspects.remove(number)
-        do { try storage.remove(segments[number].name) } catch StorageError.missing {}
-        segments.remove(number)
+    private mutating func drop(_ numbers: [UInt32], into done: inout CompactionSummary) throws(StorageError) {
+        guard !numbers.isEmpty else { return }
+        forgetEntries(of: Set(numbers), into: &done) { _ in true }
+        for number in numbers {
+            repairs.damaged[number] = nil
+            repairs.suspects.remove(number)
+            do { try storage.remove(segments[number].name) } catch StorageError.missing {}
+            segments.remove(number)
+            done.dropped += 1
+        }
     }
 
-    private mutating func forgetEntries(of number: UInt32, where isDead: (Entry) -> Bool) {
-        for key in Array(topics.keys) { topics[key]?.remove(inSegment: number, where: isDead) }
+    /// Removes entries of the given segments from the index. This visits every topic, so pass all segments at once.
+    private mutating func forgetEntries(
+        of numbers: Set<UInt32>, into done: inout CompactionSummary, where isDead: (Entry) -> Bool
+    ) {
+        for key in topics.keys {
+            topics[key]?.remove(inSegments: numbers, where: isDead)
+            done.searchedTopics += 1
+        }
     }
 
     /// Whether the segment has damage that may still be repaired. If so, the segment must not be deleted or rewritten.
@@ -189,7 +198,7 @@ extension Log {
     /// the ``DiskReserve``.
     private mutating func makeRoom(into done: inout CompactionSummary) throws(StorageError) {
         try syncNow()
-        done.dropped += try dropCovered()
+        try dropCovered(into: &done)
         if let active = segments.active, isSparse(active), active.size >= Segment.markInterval {
             try withReserve { log throws(StorageError) in try log.endSegment() }
         }
@@ -203,9 +212,9 @@ extension Log {
 
     /// Deletes each segment that has no retained messages and no records newer than the last checkpoint. This needs no
     /// new checkpoint, so it works on a full disk.
-    private mutating func dropCovered() throws(StorageError) -> Int {
+    private mutating func dropCovered(into done: inout CompactionSummary) throws(StorageError) {
         let covered = deadSegments.filter { segments[$0].lastSequence <= compaction.checkpointed }
-        guard !covered.isEmpty else { return 0 }
+        guard !covered.isEmpty else { return }
         if covered.contains(where: { compaction.lengths.lengths[segments[$0].firstSequence] != nil }) {
             // First delete the file that lists the segments and their lengths. If that file still listed the deleted
             // segments, the next startup would report them as lost.
@@ -213,7 +222,6 @@ extension Log {
             try storage.syncDirectory()
             compaction.lengths = SegmentLengths()
         }
-        for number in covered { try drop(number) }
-        return covered.count
+        try drop(covered, into: &done)
     }
 }

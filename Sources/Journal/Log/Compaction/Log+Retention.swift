@@ -6,6 +6,8 @@ package struct CompactionSummary: Sendable, Equatable {
     package var dropped = 0
     /// The number of segments that were rewritten.
     package var rewritten = 0
+    /// How many times a topic's index was searched for entries of the deleted or rewritten segments.
+    package var searchedTopics = 0
     /// The old epochs that this compaction removed from the log's indexes. An epoch is one lifetime of a node's
     /// process.
     package var forgotten: [Origin] = []

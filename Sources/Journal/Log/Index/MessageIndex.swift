@@ -371,11 +371,19 @@ package struct MessageIndex: Sendable {
         extras.value.expiring -= expiredCount
     }
 
-    /// Removes each entry of the given segment if `isDead` returns true for that entry.
-    mutating func remove(inSegment segment: UInt32, where isDead: (Entry) -> Bool) {
+    /// Removes each entry of the given segments if `isDead` returns true for that entry.
+    package mutating func remove(inSegments segments: Set<UInt32>, where isDead: (Entry) -> Bool) {
         for number in partitions.indices {
-            let dead = partitions[number].indices(inSegment: segment).filter { isDead(partitions[number][$0]) }
-            for entry in partitions[number].remove(at: dead) { forget(entry) }
+            // Work in batches, because unpacked entries need much memory. Each batch rebuilds the partition's list of
+            // blocks, so a large partition gets larger batches.
+            let limit = max(4_096, partitions[number].count / 64)
+            var start = 0
+            while true {
+                let dead = partitions[number].indices(inSegments: segments, from: start, limit: limit, where: isDead)
+                for entry in partitions[number].remove(at: dead) { forget(entry) }
+                guard dead.count == limit, let last = dead.last else { break }
+                start = last + 1 - limit
+            }
         }
     }
 

@@ -68,13 +68,15 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return element
     }
 
-    /// The indices of the elements that may match a search. A block is skipped if `mayMatch` returns false for it.
-    package func indices(inBlocksWhere mayMatch: (PackedBlock) -> Bool) -> some Sequence<Int> {
+    /// The indices of the elements that may match a search, from `start` on. A block is skipped if `mayMatch` returns
+    /// false for it.
+    package func indices(from start: Int = 0, inBlocksWhere mayMatch: (PackedBlock) -> Bool) -> some Sequence<Int> {
         var ranges: [Range<Int>] = []
-        for (numbers, rows) in blocks where mayMatch(rows) {
-            ranges.append(Swift.max(0, numbers.lowerBound - packed.lowerBound)..<numbers.upperBound - packed.lowerBound)
+        for (numbers, rows) in blocks where numbers.upperBound - packed.lowerBound > start && mayMatch(rows) {
+            let first = Swift.max(start, numbers.lowerBound - packed.lowerBound)
+            ranges.append(first..<numbers.upperBound - packed.lowerBound)
         }
-        ranges.append(packed.count..<endIndex)
+        ranges.append((packed.count..<endIndex).clamped(to: start..<Int.max))
         return ranges.joined()
     }
 

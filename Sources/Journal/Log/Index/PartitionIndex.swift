@@ -137,6 +137,24 @@ struct PartitionIndex: Sendable {
             .filter { storage[$0].segment == segment }
     }
 
+    /// Returns the ascending indices of the first `limit` matching entries in the given segments, from `start` on.
+    func indices(inSegments segments: Set<UInt32>, from start: Int, limit: Int, where matches: (Entry) -> Bool) -> [Int]
+    {
+        let candidates = storage.indices(from: start) { block in
+            let bounds = block.bounds(ofColumn: Entry.Column.segment)
+            // If the block spans many segments, checking its entries is faster than checking each segment.
+            return bounds.upperBound - bounds.lowerBound > 128
+                || bounds.contains { segments.contains(UInt32(clamping: $0)) }
+        }
+        var found: [Int] = []
+        for index in candidates {
+            let entry = storage[index]
+            if segments.contains(entry.segment), matches(entry) { found.append(index) }
+            if found.count == limit { break }
+        }
+        return found
+    }
+
     /// Flags the entries that have expired by `now`. Calls `onExpiry` with each newly flagged entry as it was before.
     mutating func expire(at now: WallTime, onExpiry: (Entry) -> Void) {
         let time = Entry.column(ofExpiry: now.milliseconds)
