@@ -27,7 +27,7 @@ struct GroupTests {
     }
 
     func join(
-        _ bench: Bench, _ index: UInt32, acknowledges: Bool = false,
+        _ bench: Bench, _ index: UInt32, group: String = "g", acknowledges: Bool = false,
         _ principal: Principal = Principal(user: "alice", roles: ["user"])
     ) -> Member {
         let member = Member(bench.open(index, principal))
@@ -39,7 +39,7 @@ struct GroupTests {
             }
         }
         bench.send(
-            .follow("work", group: Command.GroupOptions(name: "g", acknowledges: acknowledges)), from: member.client)
+            .follow("work", group: Command.GroupOptions(name: group, acknowledges: acknowledges)), from: member.client)
         bench.replicate()
         _ = bench.announced()
         bench.settle()
@@ -346,6 +346,51 @@ struct GroupTests {
         bench.publish("work", "1")
         bench.deliver()
         #expect(given(bench, member) == ["work work A:1 1 of g attempt 1"])
+    }
+
+    @Test("go on while a dead letter is refused, and retry it at intervals until it is stored")
+    func refusedDeadLetter() {
+        let bench = bench()
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        let letters = topic("$dead/work")
+        bench.ledger.fullTopics = [letters]
+        bench.publish("work", "1")
+        bench.deliver()
+        for _ in 1...6 { bench.wait(.seconds(30)) }
+        _ = given(bench, member)
+        var tries = 0
+        bench.ledger.beforePublish = { drafts in tries += drafts.filter { $0.topic == letters }.count }
+        bench.publish("work", "2")
+        bench.deliver()
+        let delay = ShardSettings().groups.retryDelay
+        for _ in 0..<30 { bench.wait(delay / 10) }
+        #expect((1...4).contains(tries) && given(bench, member) == ["work work A:2 2 of g attempt 1"])
+        bench.ledger.fullTopics = []
+        for _ in 0..<3 { bench.wait(delay) }
+        #expect(bench.ledger.records.compactMap(\.record.message).filter { $0.topic == letters }.count == 1)
+    }
+
+    @Test("stop when their refused dead letters pile up, but do not stop other groups")
+    func refusedDeadLetterTopic() {
+        let bench = bench { $0.groups.waiting = 8 }
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        bench.ledger.creationTrouble = .unavailable("no memory")
+        for number in 1...8 {
+            bench.publish("work", "\(number)")
+            bench.deliver()
+        }
+        for _ in 1...6 { bench.wait(.seconds(30)) }
+        _ = given(bench, member)
+        let other = join(bench, 1, group: "other", acknowledges: true)
+        bench.publish("work", "9")
+        bench.deliver()
+        #expect(given(bench, other) == ["work work A:9 9 of other attempt 1"] && given(bench, member).isEmpty)
+        bench.ledger.creationTrouble = nil
+        for _ in 0..<3 { bench.wait(ShardSettings().groups.retryDelay) }
+        let letters = bench.ledger.records.compactMap(\.record.message).filter { $0.topic == topic("$dead/work") }
+        #expect(letters.count == 8 && given(bench, member) == ["work work A:9 9 of g attempt 1"])
     }
 
     @Test("have dead letters that are kept as long as the topic's messages")

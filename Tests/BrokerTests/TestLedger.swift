@@ -14,6 +14,8 @@ final class TestLedger: Ledger {
     private(set) var expired: Set<UInt64> = []
     /// Why topics cannot be created; nil if they can.
     var creationTrouble: Refusal?
+    /// The topics that refuse new messages.
+    var fullTopics: Set<TopicName> = []
     var memberCount = 1
     var isMailboxFilling = false
     /// Runs once, just before the next publish, change or deletion. It stands for another loop that writes first.
@@ -56,6 +58,7 @@ final class TestLedger: Ledger {
             guard let topic = registry.topic(draft.topic), topic.isOf(generation: draft.generation) else {
                 return .failure(.topicUnknown(draft.topic))
             }
+            if fullTopics.contains(draft.topic) { return .failure(.unavailable("no memory")) }
             let key = draft.repeatKey
             if let key, let receipt = known[key] {
                 return .success(

@@ -10,6 +10,8 @@ final class DeadLetterWriter {
         case written
         /// The caller should try again later.
         case failed
+        /// The node cannot store the dead letter now, for example because its index is full. This can last long.
+        case refused
         /// The message gets no dead letter.
         case dropped
     }
@@ -24,9 +26,9 @@ final class DeadLetterWriter {
         // dead letter; the message stays in the original topic. This node checks the length when a client joins a group
         // with acknowledgements, but older versions of Roost do not.
         guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
-        guard let letters = deadLetterTopic(wanted, of: key.topic, &turn), let message = work.message else {
-            return .failed
-        }
+        let found: TopicDefinition?
+        do { found = try deadLetterTopic(wanted, of: key.topic, &turn) } catch { return .refused }
+        guard let letters = found, let message = work.message else { return .failed }
         // The topic may have been deleted and created again. Readers of the new topic must not see this message.
         guard context.topics[key.topic]?.definition.generation == message.generation else { return .dropped }
         // The same dead letter can be written twice, after a crash or when another node takes over. The message id
@@ -39,11 +41,18 @@ final class DeadLetterWriter {
         // Another event loop may be deleting and recreating the dead-letter topic right now. The dead letter must not
         // end up in the new topic, so it is marked with the generation of the current topic.
         draft.generation = letters.generation
-        if case .failure? = context.ledger.publish([draft]).first { return .failed }
-        return .written
+        switch context.ledger.publish([draft]).first {
+        case .failure(.unavailable)?: return .refused
+        case .failure?: return .failed
+        case .success?, nil: return .written
+        }
     }
 
-    private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) -> TopicDefinition? {
+    /// Returns the dead-letter topic, and creates it if necessary. Returns nil if this loop must first learn of a change
+    /// to one of the two topics. Throws if the node refuses to create the topic.
+    private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) throws(Refusal)
+        -> TopicDefinition?
+    {
         let letters = context.find(name, &turn).flatMap { context.topics[ifKnown: $0]?.definition }
         guard !context.isOutdated(name), let definition = context.topics[topic]?.definition else { return nil }
         if let letters {
@@ -67,7 +76,7 @@ final class DeadLetterWriter {
                 return nil
             }
             return letters
-        case .failure: return nil
+        case .failure(let refusal): throw refusal
         }
     }
 

@@ -24,7 +24,8 @@ struct GroupDispatcher {
     var isCaughtUp = false
     var read: ReadID?
     var reload: Reload?
-    /// Unloaded messages that have used up their attempts. They become dead letters once they are reloaded.
+    /// Messages that have used up their attempts, but cannot become dead letters yet. Either they must be reloaded
+    /// first, or the node has refused to store their dead letters.
     private(set) var exhausted: [Work] = []
     /// The memory that the loaded messages use, whether they wait or are in flight.
     private(set) var loadedBytes = 0
@@ -253,6 +254,7 @@ struct GroupDispatcher {
     /// Removes the messages for which `isGone` returns true, whether they wait for a member or are ``exhausted``.
     mutating func dropWaiting(where isGone: (Work) -> Bool) {
         updateWaiting { isGone($0) ? nil : $0 }
+        for work in exhausted where isGone(work) { loadedBytes -= work.loadedBytes }
         exhausted.removeAll(where: isGone)
     }
 
@@ -269,6 +271,7 @@ struct GroupDispatcher {
         guard loadedBytes > 0 else { return }
         for index in again.indices { again[index].item = nil }
         for index in fresh.indices { fresh[index].item = nil }
+        for index in exhausted.indices { exhausted[index].item = nil }
         for number in Array(inFlight.keys) { inFlight[number]?.work.item = nil }
         loadedBytes = 0
     }
@@ -289,8 +292,22 @@ struct GroupDispatcher {
     /// Containers that never held more than this many entries are not worth rebuilding.
     private static let keptCapacity = 16
 
-    /// Keeps an unloaded message that has used up its attempts, until it is reloaded.
-    mutating func appendExhausted(_ work: Work) { exhausted.append(work) }
+    /// Adds a message to ``exhausted``.
+    mutating func appendExhausted(_ work: Work) {
+        exhausted.append(work)
+        loadedBytes += work.loadedBytes
+    }
+
+    /// Removes and returns the loaded messages of ``exhausted``. The caller must write their dead letters.
+    mutating func removeLoadedExhausted(atMost limit: Int = .max) -> [Work] {
+        var (loaded, kept): ([Work], [Work]) = ([], [])
+        for work in exhausted {
+            if work.item != nil, loaded.count < limit { loaded.append(work) } else { kept.append(work) }
+        }
+        exhausted = kept
+        for work in loaded { loadedBytes -= work.loadedBytes }
+        return loaded
+    }
 
     /// Returns the highest offset among the unloaded messages of a partition, apart from those in flight.
     func lastUnloadedOffset(of partition: Partition) -> UInt64? {
@@ -321,9 +338,10 @@ struct GroupDispatcher {
             return work.item == nil ? nil : work
         }
         updateWaiting(reloaded)
+        let loaded = removeLoadedExhausted()
         let remaining = exhausted.compactMap(reloaded)
         exhausted = remaining.filter { $0.item == nil }
-        return remaining.filter { $0.item != nil }
+        return loaded + remaining.filter { $0.item != nil }
     }
 
     /// Hands partitions over to another node. Members can still acknowledge the messages that are in flight.

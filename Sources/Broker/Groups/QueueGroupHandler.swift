@@ -132,9 +132,10 @@ final class QueueGroupHandler {
 
     private func writeDeadLetters(_ turn: inout Turn) {
         for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
-            switch deadLetters.write(work, of: key, &turn) {
+            switch groups.isWaitingToRetry(key) ? .refused : deadLetters.write(work, of: key, &turn) {
             case .written: groups.deadLetterWritten(of: key, &turn)
             case .failed: groups.keepDeadLetter(work, of: key)
+            case .refused: groups.deadLetterRefused(work, of: key, &turn)
             case .dropped: break
             }
         }

@@ -32,6 +32,7 @@ package struct QueueGroups {
     private var changed: Set<GroupKey> = []
     /// Messages that have used up their attempts and are not yet written to the dead-letter topic.
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
+    private var stalled = StalledGroups()
     /// Acknowledgements to send again, because they did not reach the node that dispatched the message.
     private var acknowledgementsToResend: [(id: DeliveryID, session: String)] = []
     /// When the next round is due. A *round* does all scheduled work: it reassigns partitions, writes dead letters and
@@ -162,6 +163,7 @@ package struct QueueGroups {
         for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
         groupsWithWork.remove(key)
         dueGroups.remove(key)
+        stalled.remove(key)
         budget.remove(key)
         changed.remove(key)
         if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
@@ -387,13 +389,27 @@ package struct QueueGroups {
         turn.countUpdates(1)
         // Unload last, so that a group can send what it has just read even if memory is short.
         defer { limitMemory(after: key, &topics, &turn) }
-        if deadLetters.count < settings.groups.waiting, let work = dispatchers[existing: key].exhausted.first {
-            reload(work, of: key, topics, &turn)
+        if !dispatchers[existing: key].exhausted.isEmpty, !stalled.isWaiting(key),
+            deadLetters.count < settings.groups.waiting
+        {
+            // A stalled group tries only one letter, so that it does not fill the queue that all groups share.
+            let limit = stalled.contains(key) ? 1 : Int.max
+            let letters = dispatchers[existing: key].removeLoadedExhausted(atMost: limit)
+            for work in letters { queueDeadLetter(work, of: key, &turn) }
+            if letters.count < limit, let work = dispatchers[existing: key].exhausted.first {
+                reload(work, of: key, topics, &turn)
+            }
         }
         // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
         guard deadLetters.count < settings.groups.waiting, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
             return
+        }
+        if stalled.contains(key) {
+            let unwritten = dispatchers[existing: key].exhausted.count + deadLetters.count { $0.key == key }
+            guard unwritten < settings.groups.waiting else { return }
+            // The refused messages may be gone by now, for example because they have expired.
+            if unwritten == 0 { stalled.remove(key) }
         }
         while let work = dispatchers[existing: key].next() {
             if let expiry = work.message?.expiry, expiry <= turn.now.wall {
@@ -571,6 +587,8 @@ package struct QueueGroups {
     /// Dispatches waiting messages, up to the work limit of one turn, and schedules the next round.
     package mutating func endRound(_ topics: inout Topics, _ turn: inout Turn) {
         resumeReaders(&topics, &turn)
+        groupsWithWork.formUnion(
+            stalled.beginRetries(at: turn.now.monotonic, repeatingAfter: settings.groups.retryDelay))
         for key in groupsWithWork.sorted() { dueGroups.append(key) }
         groupsWithWork = []
         let workLimit = turn.servedReceivers + Self.workPerTurn
@@ -579,7 +597,7 @@ package struct QueueGroups {
             dispatch(key, &topics, &turn)
         }
         if !dueGroups.isEmpty { wake(at: turn.now.monotonic + .milliseconds(1), &turn) }
-        var next = min(shares.dueAt, recordsAt)
+        var next = min(shares.dueAt, recordsAt, stalled.retryAt)
         if !deadLetters.isEmpty || reader.isStopped {
             next = min(next, turn.now.monotonic + settings.groups.retryDelay)
         }
@@ -596,7 +614,25 @@ package struct QueueGroups {
 
     mutating func keepDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey) { deadLetters.append((key, work)) }
 
-    package mutating func deadLetterWritten(of key: GroupKey, _ turn: inout Turn) { noteProgress(of: key, &turn) }
+    /// Gives a dead letter that the node cannot store back to its group, and stalls the group. The letter must not stay
+    /// in the queue that all groups share, because a full queue stops all of them.
+    mutating func deadLetterRefused(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) {
+        guard dispatchers[key] != nil else { return }
+        dispatchers[existing: key].appendExhausted(work)
+        stalled.insert(key, retryingAt: turn.now.monotonic + settings.groups.retryDelay)
+        // The end of the round then counts the letter towards the group's memory.
+        groupsWithWork.insert(key)
+    }
+
+    /// Whether a dead letter of this group was refused so recently that no other should be tried yet.
+    func isWaitingToRetry(_ key: GroupKey) -> Bool { stalled.isWaiting(key) }
+
+    package mutating func deadLetterWritten(of key: GroupKey, _ turn: inout Turn) {
+        noteProgress(of: key, &turn)
+        guard stalled.contains(key) else { return }
+        stalled.remove(key)
+        groupsWithWork.insert(key)
+    }
 
     /// Whether this loop dispatches messages to a group.
     package func contains(_ key: GroupKey) -> Bool { dispatchers[key] != nil }

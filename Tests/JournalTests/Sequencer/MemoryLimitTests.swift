@@ -59,6 +59,18 @@ struct MemoryLimitTests {
         #expect(refusals == [.indexFull, nil, nil, nil])
     }
 
+    @Test("refuses dead letters while the index is full, but accepts those of peers")
+    mutating func deadLetters() throws {
+        try create("$dead/large", owner: "eve")
+        try publish(to: "$dead/large")
+        sequencer.indexShortage = .owners(["eve"])
+        let refusal = try publish(to: "$dead/large")
+        var (peer, received) = (Self.sequencer(node: 2), [Sequenced]())
+        peer.indexShortage = .everybody
+        let admissions = batch.map { peer.admit($0.record, at: wall, into: &received) }
+        #expect(refusal == .indexFull && admissions == [.taken, .taken])
+    }
+
     @Test("accepts the messages of peers while the index is full")
     mutating func replication() throws {
         try create("large", owner: "eve")

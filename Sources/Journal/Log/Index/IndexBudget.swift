@@ -30,14 +30,14 @@ package enum IndexShortage: Equatable, Sendable {
     }
 
     /// Whether a topic must refuse new messages. Tables are exempt, because they have their own limit. The node's own
-    /// topics and dead-letter topics are exempt, because the node needs them to keep working.
+    /// topics are exempt, because the node needs them to keep working. Dead-letter topics are not exempt.
     func stops(_ topic: TopicDefinition) -> Bool {
         switch self {
         case .nobody: return false
         case .owners(let owners): guard owners.contains(topic.owner) else { return false }
         case .everybody: break
         }
-        return topic.kind == .stream && !topic.name.isTopLevelSystem && topic.name.deadLetterSource == nil
+        return topic.kind == .stream && !topic.name.isTopLevelSystem
     }
 }
 
