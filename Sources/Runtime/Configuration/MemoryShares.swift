@@ -8,7 +8,8 @@ import Journal
 /// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
 ///
 /// The limits on stored consumers also depend on the memory, but consumers have no share of their own. They use memory
-/// that the other kinds leave free. The same goes for the messages that queue groups and consumer groups keep.
+/// that the other kinds leave free. The same goes for the messages that queue groups and consumer groups keep, and
+/// for the history of memory topics.
 package struct MemoryShares {
     /// How many bytes of memory one topic uses. This assumes a name of typical length, a few messages, and a node with
     /// one event loop.
@@ -48,6 +49,8 @@ package struct MemoryShares {
     /// The most messages that one user's queue groups track on each event loop:
     /// ``ShardSettings/GroupSettings/entriesPerUser``.
     package let groupEntries: Int
+    /// The memory for the history of all memory topics: ``LogSettings/ringsBytes``.
+    package let ringsBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -71,6 +74,8 @@ package struct MemoryShares {
         groupBytes = min(ShardSettings().groups.memoryBytes, max(bytes / 8 / loops, 4 << 20))
         // Allow at least 256 full windows. Above this limit, members get only 2 messages at a time.
         groupEntries = max(groupBytes / Self.bytesPerGroupEntry, 16_384)
+        // Allow at least 8 MiB, so that each user's eighth is enough for the full history of one topic.
+        ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
     }
 }
 

@@ -22,6 +22,7 @@ extension EngineSettings {
         if let shares = configuration.memoryShares {
             (sequencer.rows, sequencer.deletedNameBytes) = (shares.rows, shares.deletedNameBytes)
             logThread.indexBytes = shares.indexBytes
+            log.ringsBytes = shares.ringsBytes
             (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
         }
         logThread.scrubRate = configuration.scrubBytesPerSecond

@@ -23,6 +23,12 @@ struct MemorySharesTests {
         #expect(shares.map(\.groupEntries) == [16_384, 16_384, 32_768])
     }
 
+    @Test("limits the history of memory topics by the memory")
+    func history() {
+        let shares = [32 << 20, 128 << 20, 8 << 30].map { MemoryShares(bytes: $0, loops: 1) }
+        #expect(shares.map(\.ringsBytes) == [8 << 20, 16 << 20, 64 << 20])
+    }
+
     @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
     func small(loops: Int) {
         let shares = MemoryShares(bytes: 32 << 20, loops: loops)
