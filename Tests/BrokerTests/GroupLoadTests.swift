@@ -299,6 +299,23 @@ extension GroupTests {
         #expect(bench.reads.isEmpty && sent(bench).count == deliveries.count)
     }
 
+    @Test("on memory topics keep a user's small group loaded while that user's large group exceeds the limit")
+    func largestOfUserUnloads() {
+        let bench = bench { $0.groups.memoryBytes = 4_000 }
+        for name in ["work", "flood"] { bench.create(name, durability: .memory) }
+        bench.tellPresence([far("worker", user: "bob"), far("flooder", of: "flood", user: "bob")])
+        bench.publish("work", "1")
+        bench.deliver()
+        let deliveries = sent(bench)
+        #expect(deliveries.count == 1)
+        for number in 1...40 { bench.publish("flood", "\(number)") }
+        bench.deliver()
+        #expect(sent(bench).count == 40)
+        for work in deliveries { bench.run { $0.lost(.work(work), at: bench.now, into: &$1) } }
+        bench.wait(.seconds(1))
+        #expect(bench.reads.isEmpty && sent(bench).count == 1)
+    }
+
     @Test("count the unloaded messages that the topic no longer has")
     func skippedMessages() throws {
         let bench = bench { $0.groups.memoryBytes = 0 }

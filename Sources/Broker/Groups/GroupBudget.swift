@@ -7,7 +7,7 @@ import Model
 /// group, but cannot stop it.
 ///
 /// Groups on memory topics have a separate limit of the same size, because they can lose the messages that they unload.
-/// Above that limit, only the user who holds the most must unload.
+/// Above that limit, only the user who holds the most must unload, starting with that user's largest groups.
 ///
 /// A group also keeps a small *entry* for each message that waits or is in flight, even if the message is unloaded. The
 /// budget counts these entries for each user. If a user has too many, that user's groups take only a few messages at a
@@ -40,7 +40,7 @@ struct GroupBudget {
     /// The longest time that a read counts toward the limit on concurrent reads. A read can take much longer if it
     /// waits for a repair or for disk space.
     private static let slowRead: Duration = .seconds(1)
-    /// The lower limit of ``fairShare``. A smaller read would be hardly any cheaper.
+    /// The lower limit of ``fairShare(isOnMemoryTopic:)``. A smaller read would be hardly any cheaper.
     private static let smallestShare = 8 << 10
 
     private let byteLimit: Int
@@ -52,7 +52,7 @@ struct GroupBudget {
     private var entries = GroupCharges()
     private var idleEntries = GroupCharges()
     /// The size of the loaded messages of memory topics.
-    private var memoryTopicBytes = GroupCharges()
+    private var memoryTopicBytes = GroupCharges(order: .largestFirst)
     /// The total size of the loaded messages of disk topics.
     private var diskTopicBytes = 0
     /// The size of each group's loaded messages, for disk topics. A group without loaded messages has no entry.
@@ -81,7 +81,7 @@ struct GroupBudget {
     /// Returns an idle group that must forget its entries, and stops counting its entries and messages. Returns nil if
     /// the account is within its limit.
     mutating func nextToForget(of account: Account) -> GroupKey? {
-        guard idleEntries.sum(of: account) > entryLimit, let key = idleEntries.removeOldest(of: account) else {
+        guard idleEntries.sum(of: account) > entryLimit, let key = idleEntries.removeFirst(of: account) else {
             return nil
         }
         remove(key)
@@ -93,7 +93,7 @@ struct GroupBudget {
         entries.sum(of: account) < entryLimit ? normalAllowance : reducedAllowance
     }
 
-    private static func sizeClass(of bytes: Int) -> Int { Int.bitWidth - bytes.leadingZeroBitCount }
+    static func sizeClass(of bytes: Int) -> Int { Int.bitWidth - bytes.leadingZeroBitCount }
 
     /// The total size of the loaded messages. A message counts once for each group that holds it.
     var loadedBytes: Int { diskTopicBytes + memoryTopicBytes.total }
@@ -118,7 +118,7 @@ struct GroupBudget {
     /// both limits.
     mutating func nextToUnload() -> GroupKey? {
         if memoryTopicBytes.total > byteLimit, let account = memoryTopicBytes.largestAccount() {
-            return memoryTopicBytes.removeOldest(of: account)
+            return memoryTopicBytes.removeFirst(of: account)
         }
         guard diskTopicBytes > byteLimit, let key = holders.last(where: { !$0.isEmpty })?.first else { return nil }
         setDiskTopicBytes(0, of: key)
@@ -126,7 +126,10 @@ struct GroupBudget {
     }
 
     /// How many bytes each group could keep if the current groups and one new group shared the memory equally.
-    var fairShare: Int { max(Self.smallestShare, byteLimit / (bytesOfGroups.count + 1)) }
+    func fairShare(isOnMemoryTopic: Bool) -> Int {
+        let groupCount = isOnMemoryTopic ? memoryTopicBytes.groupCount : bytesOfGroups.count
+        return max(Self.smallestShare, byteLimit / (groupCount + 1))
+    }
 
     /// Stops counting a group. Its running reads still count.
     mutating func remove(_ key: GroupKey) {

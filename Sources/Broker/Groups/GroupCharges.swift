@@ -2,26 +2,44 @@
 struct GroupCharges {
     typealias Account = GroupBudget.Account
 
-    private struct Balance {
-        var sum = 0
-        /// The account's groups, in the order in which they began to use the resource.
-        var groups = ArrivalList<GroupKey>()
+    /// Decides which group of an account must give up the resource first.
+    enum Order {
+        /// The group that has used the resource the longest.
+        case oldestFirst
+        /// A group from the largest size class. The size doubles from one class to the next.
+        case largestFirst
     }
 
+    private struct Balance {
+        var sum = 0
+        /// The account's groups by rank. A rank without groups has no entry.
+        var groups: [Int: ArrivalList<GroupKey>] = [:]
+    }
+
+    private let order: Order
     /// The groups that use nothing are left out, and so are their accounts.
     private var charges: [GroupKey: (account: Account, amount: Int)] = [:]
     private var balances: [Account: Balance] = [:]
     private(set) var total = 0
 
+    init(order: Order = .oldestFirst) { self.order = order }
+
+    /// The number of groups that use the resource.
+    var groupCount: Int { charges.count }
+
+    /// The groups with the highest rank give up the resource first.
+    private func rank(of amount: Int) -> Int { order == .largestFirst ? GroupBudget.sizeClass(of: amount) : 0 }
+
     /// Records how much a group uses now, and charges all of it to `account`.
     mutating func set(_ amount: Int, of key: GroupKey, chargedTo account: Account) {
         guard amount > 0 else { return remove(key) }
         var change = amount
-        if let before = charges[key], before.account == account {
+        if let before = charges[key], before.account == account, rank(of: before.amount) == rank(of: amount) {
             change -= before.amount
         } else {
             remove(key)
-            balances[account, default: Balance()].groups.append(key)
+            let rank = rank(of: amount)
+            balances[account, default: Balance()].groups[rank, default: ArrivalList()].append(key)
         }
         charges[key] = (account, amount)
         balances[account]?.sum += change
@@ -32,7 +50,9 @@ struct GroupCharges {
         guard !charges.isEmpty, let (account, amount) = charges.removeValue(forKey: key) else { return }
         total -= amount
         balances[account]?.sum -= amount
-        balances[account]?.groups.remove(key)
+        let rank = rank(of: amount)
+        balances[account]?.groups[rank]?.remove(key)
+        if balances[account]?.groups[rank]?.isEmpty == true { balances[account]?.groups.removeValue(forKey: rank) }
         if sum(of: account) == 0 { balances[account] = nil }
     }
 
@@ -41,9 +61,9 @@ struct GroupCharges {
     /// Returns the account that uses the most. This visits every account.
     func largestAccount() -> Account? { balances.max { $0.value.sum < $1.value.sum }?.key }
 
-    /// Stops counting the account's group that has used the resource the longest, and returns that group.
-    mutating func removeOldest(of account: Account) -> GroupKey? {
-        guard let key = balances[account]?.groups.first else { return nil }
+    /// Stops counting the account's group that is first in the ``Order``, and returns that group.
+    mutating func removeFirst(of account: Account) -> GroupKey? {
+        guard let key = balances[account]?.groups.max(by: { $0.key < $1.key })?.value.first else { return nil }
         remove(key)
         return key
     }

@@ -349,7 +349,8 @@ package struct QueueGroups {
             id: id, partition: work.partition, first: work.offset, through: topics.deliveredThrough)
         // Read only what the group needs, and no more than it can expect to keep in memory.
         let last = max(work.offset, dispatchers[existing: key].lastUnloadedOffset(of: work.partition) ?? 0)
-        let bytes = min(settings.reads.pageBytes, budget.fairShare)
+        let share = budget.fairShare(isOnMemoryTopic: dispatchers[existing: key].isOnMemoryTopic)
+        let bytes = min(settings.reads.pageBytes, share)
         let count = min(
             Int(clamping: last - work.offset + 1), settings.groups.waiting, bytes / GroupDispatcher.Work.overhead)
         let cursor = Cursor([work.partition: work.offset - 1])
