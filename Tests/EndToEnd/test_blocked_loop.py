@@ -49,7 +49,7 @@ def test_the_redeliveries_of_consumer_groups_do_not_pile_up(monkeypatch):
                 eventually("the groups repeat their deliveries", lambda: usage(node)[0] >= end)
                 return usage(node)[1]
 
-            before = memory_after(1)
+            before = memory_after(2)  # enough time to reach the limit
             assert memory_after(2) - before < 48 << 20
         client.create("after")
 

@@ -27,6 +27,9 @@ package final class RequestBacklog: Sendable {
         let responder: String
     }
 
+    /// The highest limit for group messages. It is lower than the others, because each can take several KiB.
+    private static let groupMessageLimit = 16_384
+
     private let limit: Int
     private let partCount = Atomic(0)
     private let groupMessageCount = Atomic(0)
@@ -88,6 +91,7 @@ package final class RequestBacklog: Sendable {
     }
 
     private func reserve(_ kind: Kind) -> Bool {
+        let limit = kind == .groupMessage ? min(limit, Self.groupMessageLimit) : limit
         if add(1, to: kind) <= limit { return true }
         release(kind)
         return false
