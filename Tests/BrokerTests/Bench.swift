@@ -52,7 +52,8 @@ final class Bench {
 
     init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger(),
-        receiversPerStep: Int = .max, hasMemory: @escaping (Int) -> Bool = { _ in true }
+        receiversPerStep: Int = .max, hasMemory: @escaping (Int) -> Bool = { _ in true },
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
     ) {
         self.ledger = ledger
         var heads: [TopicName: Cursor] = [:]
@@ -63,7 +64,8 @@ final class Bench {
             settings: settings, access: access, ledger: ledger,
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep,
-            fence: fence, hasMemory: hasMemory)
+            fence: fence, hasMemory: hasMemory,
+            groupInboxPositions: groupInboxPositions)
     }
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.

@@ -6,6 +6,7 @@ import Testing
 final class ConsumerGroupTests {
     private var bench = Bench()
     private var clients: UInt32 = 0
+    private var inboxPositions: () -> Range<Int> = { 0..<0 }
 
     init() { start { _ in } }
 
@@ -13,7 +14,7 @@ final class ConsumerGroupTests {
     private func start(_ configure: (inout ShardSettings) -> Void) {
         var settings = ShardSettings()
         configure(&settings)
-        bench = Bench(settings: settings)
+        bench = Bench(settings: settings, groupInboxPositions: { [unowned self] in inboxPositions() })
         bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
         for user in ["alice", "eve"] {
             _ = bench.ledger.createTopic(
@@ -318,6 +319,7 @@ final class ConsumerGroupTests {
         to inbox: GroupInbox, overflow: @escaping (GroupInbox.Outcome) -> Void
     ) -> () -> Void {
         var inbox = inbox
+        inboxPositions = { inbox.positions }
         bench.losesPeerMessage = { message in
             switch message {
             case .consumer(.assigned), .consumer(.returned):
@@ -364,6 +366,41 @@ final class ConsumerGroupTests {
         bench.wait(.seconds(60))
         drain()
         #expect(process(alice) == ["4"])
+    }
+
+    @Test("does not repeat a message that still waits in the inbox")
+    func waitingDelivery() {
+        _ = member("alice")
+        _ = divert(to: GroupInbox(portion: 1)) { _ in }
+        publish("jobs/alice", numbers(5))
+        for _ in 0..<3 { bench.wait(.seconds(60)) }
+        #expect(inboxPositions() == 0..<5)
+    }
+
+    @Test("does not repeat a message whose acknowledgement still waits in the inbox")
+    func waitingAcknowledgement() {
+        let alice = member("alice")
+        publish("jobs/alice", numbers(5))
+        let drain = divert(to: GroupInbox(portion: 1)) { _ in }
+        #expect(process(alice) == numbers(5))
+        for _ in 0..<2 {
+            bench.wait(.seconds(60))
+            drain()
+        }
+        #expect(process(alice) == [])
+    }
+
+    @Test("repeats an overdue message even if the inbox never becomes empty")
+    func busyInbox() {
+        let alice = member("alice")
+        publish("jobs/alice", ["job"])
+        _ = bench.lines(alice)
+        inboxPositions = { 0..<5 }
+        bench.wait(.seconds(60))
+        #expect(process(alice) == [])
+        inboxPositions = { 5..<1_000 }
+        bench.wait(.seconds(1))
+        #expect(process(alice) == ["job"])
     }
 
     @Test("shares a limit on the work for one input with all other groups")

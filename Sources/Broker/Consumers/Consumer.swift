@@ -30,6 +30,7 @@ package final class Consumer {
     var subscriptions = ConsumerSubscriptions()
     var reader: ConsumerReader
     var window: DeliveryWindow
+    var timeoutBarrier = TimeoutBarrier()
     var saves: ConsumerSaves
     /// The remaining work of the commands `open`, `subscribe` and `unsubscribe`, as a queue of steps.
     var steps = Deque<ConsumerStep>()

@@ -116,7 +116,11 @@ final class ConsumerSender {
     }
 
     func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
-        for delivery in consumer.window.overdueDeliveries(at: turn.now.monotonic) {
+        let inbox = consumer.key.isGroup ? context.groupInboxPositions() : 0..<0
+        guard let cutoff = consumer.timeoutBarrier.cutoff(at: turn.now.monotonic, inbox: inbox) else {
+            return turn.schedule(.consumer(consumer.id, .ackTimeout), at: turn.now.monotonic + Self.timeoutResolution)
+        }
+        for delivery in consumer.window.overdueDeliveries(at: cutoff) {
             consumer.count(&turn)
             if let member = delivery.member { consumers.groups[consumer.key]?.unassign(from: member) }
             // Do not requeue a message that came from a group. The group has the same timeout and redelivers the

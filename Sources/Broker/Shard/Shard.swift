@@ -57,11 +57,13 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     ///   - fence: lets other threads hold back new records.
     ///   - hasMemory: returns whether the node can spare this many bytes for subscriptions. It must not call the shard.
     ///   - hasPresenceBacklog: returns whether too many presence events wait for any event loop of the node.
+    ///   - groupInboxPositions: returns this event loop's ``GroupInbox/positions``.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max, fence: DeliveryFence = DeliveryFence(),
-        hasMemory: @escaping (Int) -> Bool = { _ in true }, hasPresenceBacklog: @escaping () -> Bool = { false }
+        hasMemory: @escaping (Int) -> Bool = { _ in true }, hasPresenceBacklog: @escaping () -> Bool = { false },
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
     ) {
         precondition(settings.reads.perConnection > 0, "a connection must be able to catch up")
         precondition(
@@ -70,7 +72,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         agenda = Agenda(after: Self.firstNumber(at: location))
         context = ShardContext(
             settings: settings, access: access, ledger: ledger, location: location, topics: topics, heads: heads,
-            deliveredThrough: deliveredThrough, hasMemory: hasMemory, hasPresenceBacklog: hasPresenceBacklog)
+            deliveredThrough: deliveredThrough, hasMemory: hasMemory, hasPresenceBacklog: hasPresenceBacklog,
+            groupInboxPositions: groupInboxPositions)
         consumers = Consumers()
         let topicWork = TopicWork(topicsPerTurn: settings.topics.perTurn)
         authorizer = Authorizer(context: context)

@@ -31,6 +31,8 @@ package final class ShardContext {
     /// Returns whether too many presence events wait for any event loop of the node. Clients may then leave topics and
     /// groups, but may not join them or change their presence.
     let hasPresenceBacklog: () -> Bool
+    /// Returns this event loop's ``GroupInbox/positions``.
+    let groupInboxPositions: () -> Range<Int>
     private(set) var access: AccessPolicy
     private(set) var peers = Peers()
 
@@ -46,10 +48,12 @@ package final class ShardContext {
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, hasMemory: @escaping (Int) -> Bool = { _ in true },
-        hasPresenceBacklog: @escaping () -> Bool = { false }
+        hasPresenceBacklog: @escaping () -> Bool = { false },
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
     ) {
         self.hasMemory = hasMemory
         self.hasPresenceBacklog = hasPresenceBacklog
+        self.groupInboxPositions = groupInboxPositions
         self.settings = settings
         self.access = access
         self.ledger = ledger

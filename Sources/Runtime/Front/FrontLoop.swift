@@ -110,7 +110,8 @@ package final class FrontLoop {
             heads: start.heads, deliveredThrough: start.deliveredThrough,
             receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence,
             hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true },
-            hasPresenceBacklog: { services.hasPresenceBacklog })
+            hasPresenceBacklog: { services.hasPresenceBacklog },
+            groupInboxPositions: { [port] in port.confined?.groupInbox.positions ?? 0..<0 })
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.

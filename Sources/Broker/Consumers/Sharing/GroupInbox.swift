@@ -31,12 +31,16 @@ package struct GroupInbox {
     private let portion: Int
     private var messages = Deque<PeerMessage>()
     private var bytes = 0
+    private var removedCount = 0
     private var countSincePause = 0
     private var isPaused = false
 
     package init(portion: Int, countLimit: Int = 200_000, byteLimit: Int = 64 << 20) {
         (self.portion, self.countLimit, self.byteLimit) = (portion, countLimit, byteLimit)
     }
+
+    /// The positions of the waiting messages. The inbox numbers its messages from 0, in order of arrival.
+    package var positions: Range<Int> { removedCount..<removedCount + messages.count }
 
     package mutating func append(_ message: PeerMessage) -> Outcome {
         if case .consumer(.assigned(_, _, let assignment, let record, _)) = message {
@@ -56,6 +60,7 @@ package struct GroupInbox {
     package mutating func next() -> PeerMessage? {
         guard !isPaused, let message = messages.popFirst() else { return nil }
         if case .consumer(.assigned(_, _, _, let record, _)) = message { bytes -= record.payloadCount }
+        removedCount += 1
         return message
     }
 
