@@ -25,6 +25,10 @@ let safeReadAccessors: [SwiftSetting] = [
 /// optimized. Use it for tests that take longer to optimize than to run.
 let quickToCompile: [SwiftSetting] = [.unsafeFlags(["-Onone", "-Xfrontend", "-disable-large-loadable-types-reg2mem"])]
 
+/// Lets other targets inline and specialize the functions of a target. Swift's normal cross-module optimization covers
+/// only `public` declarations, and ours are `package`. See Decisions/InliningModel.md.
+let inlinableEverywhere: [SwiftSetting] = [.unsafeFlags(["-enable-cmo-everything"], .when(configuration: .release))]
+
 let package = Package(
     name: "roost",
     products: [
@@ -54,7 +58,7 @@ let package = Package(
         .systemLibrary(name: "CSandbox"),
 
         // The core modules contain the logic and perform no I/O.
-        .target(name: "Model", dependencies: ["COpenSSL"]),
+        .target(name: "Model", dependencies: ["COpenSSL"], swiftSettings: inlinableEverywhere),
         .target(name: "JSON"),
         .target(name: "WebSocket", dependencies: ["COpenSSL", "CZlib"]),
         .target(name: "Journal", dependencies: ["Model", deque, orderedCollections]),
