@@ -78,6 +78,42 @@ struct RecordCodecTests {
         }
     }
 
+    private static func message(topic: String = "news", text: String) throws -> Record {
+        let message = Message(
+            topic: try TopicName(topic), generation: 1, offset: 1, event: text, key: nil, publisher: text, source: text,
+            messageID: nil, expiry: nil, payload: [0x31])
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 2))
+        return Record(origin: origin, slot: .system, position: 1, time: .zero, seen: 0, body: .message(message))
+    }
+
+    @Test("keeps its own bytes, whichever message was decoded before it")
+    func afterPrevious() throws {
+        // The two spellings of "é" are equal as strings. From 128 bytes on, a length takes two bytes.
+        let texts =
+            ["a", "ab", "b", "\u{E9}", "e\u{301}"] + [127, 128, 129].map { String(repeating: "x", count: $0) }
+        let records = try texts.map { try Self.message(topic: $0, text: $0) } + [Self.message(text: "")]
+        for previous in records {
+            for record in records {
+                var reader = ByteReader(Self.encoded(record))
+                let read = try Record.decode(from: &reader, after: previous.message)
+                #expect(reader.isAtEnd && Self.encoded(read) == Self.encoded(record))
+            }
+        }
+    }
+
+    @Test("is refused if it ends within a name that the previous message has too")
+    func truncatedAfterPrevious() throws {
+        let record = try Self.message(text: "shared")
+        // The reader gets a slice, so the missing bytes are still in memory behind it.
+        let bytes = [0] + Self.encoded(record)
+        for cut in 1..<bytes.count {
+            #expect(throws: FormatError.self, "cut at \(cut)") {
+                var reader = ByteReader(bytes[1..<cut])
+                _ = try Record.decode(from: &reader, after: record.message)
+            }
+        }
+    }
+
     @Test("is refused if it is truncated, and causes no crash if bytes are changed")
     func damage() throws {
         for seed in 1...200 as ClosedRange<UInt64> {

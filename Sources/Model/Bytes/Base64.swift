@@ -18,12 +18,7 @@ package func base64Encode(_ bytes: [UInt8]) -> String {
 package func base64URLEncode(_ bytes: [UInt8]) -> String {
     String(unsafeUninitializedCapacity: (bytes.count * 4 + 2) / 3) { text in
         var encoder = Base64URLEncoder(text)
-        var index = 0
-        while index + 3 <= bytes.count {
-            encoder.appendGroup(bytes[index], bytes[index + 1], bytes[index + 2])
-            index += 3
-        }
-        for byte in bytes[index...] { encoder.append(byte) }
+        bytes.withUnsafeBytes { encoder.append($0) }
         return encoder.flush()
     }
 }
@@ -33,47 +28,42 @@ package struct Base64URLEncoder {
     private static let alphabet: StaticString = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     private let text: UnsafeMutableBufferPointer<UInt8>
     private var count = 0
+    /// The lowest `held` bits of `bits` are not written yet.
     private var bits: UInt64 = 0
     private var held: UInt64 = 0
 
     package init(_ text: UnsafeMutableBufferPointer<UInt8>) { self.text = text }
 
-    mutating func append(_ byte: UInt8) { append(UInt32(byte), width: 8) }
-
+    /// Appends bytes. The number of bytes appended so far must be a multiple of three.
     @inline(__always)
-    private mutating func append(_ value: UInt32, width: UInt64) {
-        bits = bits &<< width | UInt64(value)
-        held += width
-        while held >= 6 {
-            held -= 6
+    package mutating func append(_ bytes: UnsafeRawBufferPointer) {
+        var index = 0
+        while index + 3 <= bytes.count {
+            let high = UInt64(bytes[index]) << 8 | UInt64(bytes[index + 1])
+            let group = high << 8 | UInt64(bytes[index + 2])
+            write(group >> 18)
+            write(group >> 12)
+            write(group >> 6)
+            write(group)
+            index += 3
+        }
+        while index < bytes.count {
+            bits = bits << 8 | UInt64(bytes[index])
+            held += 2
             write(bits &>> held)
+            index += 1
         }
     }
 
-    /// Appends three bytes as four characters. The number of bytes appended so far must be a multiple of three.
-    @inline(__always)
-    fileprivate mutating func appendGroup(_ first: UInt8, _ second: UInt8, _ third: UInt8) {
-        let high = UInt64(first) << 8 | UInt64(second)
-        let group = high << 8 | UInt64(third)
-        write(group >> 18)
-        write(group >> 12)
-        write(group >> 6)
-        write(group)
-    }
-
-    /// Appends eight bytes, most significant first.
-    package mutating func append(_ word: UInt64) {
-        append(UInt32(truncatingIfNeeded: word >> 32), width: 32)
-        append(UInt32(truncatingIfNeeded: word), width: 32)
-    }
-
     /// Writes the remaining bits. Returns the number of characters written.
+    @inline(__always)
     package mutating func flush() -> Int {
         if held > 0 { write(bits << (6 - held)) }
         held = 0
         return count
     }
 
+    @inline(__always)
     private mutating func write(_ bits: UInt64) {
         text.initializeElement(at: count, to: Self.alphabet.utf8Start[Int(bits & 63)])
         count += 1

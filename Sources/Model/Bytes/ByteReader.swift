@@ -87,6 +87,27 @@ package struct ByteReader {
         return text
     }
 
+    /// Reads a string. This is faster than ``string()`` if the string has the same bytes as `expected`.
+    @inline(__always)
+    mutating func string(expecting expected: String) throws(FormatError) -> String {
+        skip(expected) ? expected : try string()
+    }
+
+    /// Skips the next string if it has the same bytes as `text`, and returns whether it did. It never skips a string of
+    /// 128 bytes or more.
+    @inline(__always)
+    mutating func skip(_ text: String) -> Bool {
+        var text = text
+        let (start, count) = (position - bytes.startIndex, text.utf8.count)
+        guard count < 0x80, count < remaining else { return false }
+        let isSame = bytes.withUnsafeBufferPointer { bytes in
+            bytes[start] == count
+                && text.withUTF8 { text in text.indices.allSatisfy { text[$0] == bytes[start + 1 + $0] } }
+        }
+        if isSame { position += 1 + count }
+        return isSame
+    }
+
     package mutating func lengthPrefixed() throws(FormatError) -> ArraySlice<UInt8> {
         try raw(try count(upTo: remaining))
     }

@@ -52,23 +52,23 @@ package struct ByteWriter {
     /// Appends bytes without a length prefix.
     package mutating func raw(_ value: some Sequence<UInt8>) { bytes.append(contentsOf: value) }
 
-    /// Appends an array without a length prefix. This overload exists for speed: the compiler cannot specialize the
-    /// generic version for callers in other modules.
-    package mutating func raw(_ value: [UInt8]) { bytes.append(contentsOf: value) }
-
     /// Appends several fields in one step, which is much faster than appending them one by one. Together, the fields
     /// must fit in `limit` bytes.
     @inline(__always)
     mutating func fields(upTo limit: Int, _ write: (inout FieldWriter) -> Void) {
-        withUnsafeTemporaryAllocation(byteCount: limit, alignment: 1) { buffer in
-            var fields = FieldWriter(buffer)
-            write(&fields)
-            bytes.append(contentsOf: fields.bytes)
+        bytes.append(addingCapacity: limit) { span in
+            span.withUnsafeMutableBufferPointer { room, count in
+                var fields = FieldWriter(UnsafeMutableRawBufferPointer(room))
+                write(&fields)
+                count = fields.count
+            }
         }
     }
 
     /// Appends zeros as a placeholder. ``overwrite(_:)`` fills in the real values later.
-    package mutating func zeros(_ count: Int) { bytes.append(contentsOf: repeatElement(0, count: count)) }
+    package mutating func zeros(_ count: Int) {
+        bytes.append(addingCapacity: count) { $0.append(repeating: 0, count: count) }
+    }
 
     /// Lets `change` overwrite the bytes written so far, for example to fill in a length.
     package mutating func overwrite(_ change: (UnsafeMutableRawBufferPointer) -> Void) {

@@ -1,7 +1,8 @@
 /// Encodes fields as ``ByteWriter`` does, but into a buffer of fixed size. See ``ByteWriter/fields(upTo:_:)``.
 struct FieldWriter {
     private let buffer: UnsafeMutableRawBufferPointer
-    private var count = 0
+    /// The number of bytes written so far.
+    private(set) var count = 0
 
     /// The maximum size of a number or a length prefix, in bytes.
     static let numberLimit = 10
@@ -9,9 +10,6 @@ struct FieldWriter {
     init(_ buffer: UnsafeMutableRawBufferPointer) {
         self.buffer = buffer
     }
-
-    /// The bytes written so far.
-    var bytes: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: buffer.baseAddress, count: count) }
 
     @inline(__always)
     mutating func u8(_ value: UInt8) { advance(by: 1).storeBytes(of: value, as: UInt8.self) }
@@ -22,12 +20,16 @@ struct FieldWriter {
     @inline(__always)
     mutating func varint(_ value: UInt64) { ByteWriter.forEachByte(ofVarint: value) { u8($0) } }
 
+    @inline(__always)
     mutating func string(_ value: String) {
         var value = value
-        value.withUTF8 { text in
-            varint(UInt64(text.count))
-            if let start = text.baseAddress { advance(by: text.count).copyMemory(from: start, byteCount: text.count) }
-        }
+        value.withUTF8 { lengthPrefixed($0) }
+    }
+
+    @inline(__always)
+    mutating func lengthPrefixed(_ bytes: UnsafeBufferPointer<UInt8>) {
+        varint(UInt64(bytes.count))
+        if let start = bytes.baseAddress { advance(by: bytes.count).copyMemory(from: start, byteCount: bytes.count) }
     }
 
     /// Reserves the next `size` bytes and returns their address.

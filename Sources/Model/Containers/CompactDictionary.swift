@@ -30,8 +30,8 @@ package struct CompactDictionary<Key: Hashable, Value> {
     @inlinable package func key(at index: Int) -> Key { storedKeys[index] }
 
     @inlinable package subscript(valueAt index: Int) -> Value {
-        get { storedValues[index]! }
-        _modify { yield &storedValues[index]! }
+        @inline(__always) get { storedValues[index]! }
+        @inline(__always) _modify { yield &storedValues[index]! }
     }
 
     @inlinable package subscript(key: Key) -> Value? {
@@ -45,7 +45,8 @@ package struct CompactDictionary<Key: Hashable, Value> {
 
     @inlinable package subscript(key: Key, default initial: @autoclosure () -> Value) -> Value {
         get { self[key] ?? initial() }
-        _modify {
+        // An accessor that is not inlined allocates its frame on the heap.
+        @inline(__always) _modify {
             let index = index(forKey: key) ?? append(initial(), for: key)
             yield &storedValues[index]!
         }

@@ -32,8 +32,7 @@ package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// Writes the text form into a buffer of at least ``textLimit`` bytes. Returns its length.
     package func write(to text: UnsafeMutableBufferPointer<UInt8>) -> Int {
         var encoder = Base64URLEncoder(text)
-        encoder.append(origin.node.rawValue)
-        encoder.append(origin.epoch.rawValue)
+        withUnsafeBytes(of: (origin.node.rawValue.bigEndian, origin.epoch.rawValue.bigEndian)) { encoder.append($0) }
         var count = encoder.flush()
         text.initializeElement(at: count, to: UInt8(ascii: "."))
         count += 1

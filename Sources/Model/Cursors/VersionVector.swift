@@ -19,14 +19,19 @@ package struct VersionVector: Equatable, Sendable {
     }
 
     /// Raises a journal's position to `position`. Never lowers the position.
-    package mutating func advance(_ origin: Origin, _ slot: Slot, to position: UInt64) {
-        guard position > 0 else { return }
+    ///
+    /// - Returns: the journal's previous position.
+    @discardableResult
+    package mutating func advance(_ origin: Origin, _ slot: Slot, to position: UInt64) -> UInt64 {
+        guard position > 0 else { return self[origin, slot] }
         let (index, isKnown) = search(origin)
         if !isKnown {
             origins.insert(origin, at: index)
             positions.insert([UInt64](repeating: 0, count: Slot.count), at: index)
         }
-        if positions[index][Int(slot.index)] < position { positions[index][Int(slot.index)] = position }
+        let previous = positions[index][Int(slot.index)]
+        if previous < position { positions[index][Int(slot.index)] = position }
+        return previous
     }
 
     /// Notes that the node has the records of `origin` up to `positions`. The array holds one position for each

@@ -41,7 +41,12 @@ extension Record {
     }
 
     /// Decodes one record. Throws if a field is missing, too long or invalid.
-    package static func decode(from reader: inout ByteReader) throws(FormatError) -> Record {
+    ///
+    /// - Parameter previous: the message that was decoded just before. Consecutive messages often have the same topic,
+    ///   event and publisher. The new message then shares these names, which saves checking and copying them.
+    package static func decode(
+        from reader: inout ByteReader, after previous: Message? = nil
+    ) throws(FormatError) -> Record {
         let version = try reader.u8()
         guard (1...formatVersion).contains(version) else { throw .unknownVersion(found: version, known: formatVersion) }
         let kind = try reader.u8()
@@ -54,7 +59,7 @@ extension Record {
         let seen = try reader.ordinal()
         let body: Body
         switch kind {
-        case 1: body = .message(try Message.decode(from: &reader, hasMetadata: version == 2))
+        case 1: body = .message(try Message.decode(from: &reader, hasMetadata: version == 2, after: previous))
         case 2: body = .topic(try TopicChange.decode(from: &reader))
         case 3: body = .member(MemberRecord(node: NodeID(rawValue: try reader.u64()), name: try reader.string()))
         case 4: body = .departure(try DepartureRecord.decode(from: &reader))
@@ -98,20 +103,22 @@ extension Message {
             if let expiry { fields.u64(UInt64(bitPattern: expiry.milliseconds)) }
         }
         metadata?.encode(into: &writer)
-        writer.fields(upTo: 3 * FieldWriter.numberLimit + publisher.utf8.count + source.utf8.count) { fields in
+        let length = publisher.utf8.count + source.utf8.count + payload.count
+        writer.fields(upTo: 3 * FieldWriter.numberLimit + length) { fields in
             fields.string(publisher)
             fields.string(source)
-            fields.varint(UInt64(payload.count))
+            payload.withUnsafeBufferPointer { fields.lengthPrefixed($0) }
         }
-        writer.raw(payload)
         row?.encode(into: &writer)
     }
 
-    fileprivate static func decode(from reader: inout ByteReader, hasMetadata: Bool) throws(FormatError) -> Message {
-        let topic = try reader.topicName()
+    fileprivate static func decode(
+        from reader: inout ByteReader, hasMetadata: Bool, after previous: Message?
+    ) throws(FormatError) -> Message {
+        let topic = if let previous, reader.skip(previous.topic.text) { previous.topic } else { try reader.topicName() }
         let generation = try reader.generation()
         let offset = try reader.ordinal()
-        let event = try reader.string()
+        let event = try reader.string(expecting: previous?.event ?? "")
         let flags = try reader.u8()
         guard flags < 16 else { throw .invalid("message flags") }
         guard flags & 9 != 8 else { throw .invalid("row without a key") }
@@ -122,8 +129,8 @@ extension Message {
         guard flags & 8 == 0 || metadata?.contentType ?? .json == .json else { throw .invalid("row that is not JSON") }
         return Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key,
-            publisher: try reader.string(),
-            source: try reader.string(), messageID: messageID, expiry: expiry,
+            publisher: try reader.string(expecting: previous?.publisher ?? ""),
+            source: try reader.string(expecting: previous?.source ?? ""), messageID: messageID, expiry: expiry,
             payload: try reader.copiedLengthPrefixed(),
             row: flags & 8 == 0 ? nil : try RowVersion.decode(from: &reader), metadata: metadata)
     }

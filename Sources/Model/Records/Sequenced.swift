@@ -58,6 +58,9 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
+    /// Whether the record has a ``transition``.
+    package var changesTopic: Bool { effect?.transition != nil }
+
     /// If the record replaces a table row, the users who could read the old row on this node. Nil means that the access
     /// check must take the old readers from the message's `row.former`.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
@@ -106,11 +109,12 @@ package struct Draft: Sendable {
     package private(set) var repeatKey: RepeatKey?
 
     package init(
-        topic: TopicName, event: String, key: String?, publisher: String, source: String, messageID: String?,
-        timeToLive: Duration?, payload: [UInt8], needsOwnRecord: Bool = false, isAwaited: Bool = true,
-        row: RowDraft? = nil, metadata: MessageMetadata? = nil
+        topic: TopicName, generation: UInt32? = nil, event: String, key: String?, publisher: String, source: String,
+        messageID: String?, timeToLive: Duration?, payload: [UInt8], needsOwnRecord: Bool = false,
+        isAwaited: Bool = true, row: RowDraft? = nil, metadata: MessageMetadata? = nil
     ) {
         self.topic = topic
+        self.generation = generation
         self.event = event
         self.key = key
         self.publisher = publisher

@@ -36,6 +36,7 @@ extension Duration {
 
     /// The duration in whole milliseconds, rounded towards zero, limited to about 292 million years.
     package var milliseconds: Int64 {
+        if let short = Int64(exactly: attoseconds) { return short / 1_000_000_000_000_000 }
         let (seconds, attoseconds) = components
         return seconds.multipliedWithSaturation(by: 1_000).addingWithSaturation(attoseconds / 1_000_000_000_000_000)
     }
