@@ -39,9 +39,8 @@ package enum MessageIdentifier {
     /// Writes an id to a buffer of at least ``length`` bytes, and returns how many bytes it wrote.
     package static func write(_ origin: Origin, _ time: HybridTime, to text: UnsafeMutableBufferPointer<UInt8>) -> Int {
         var encoder = Base64URLEncoder(text)
-        encoder.append(origin.node.rawValue)
-        encoder.append(origin.epoch.rawValue)
-        encoder.append(time.rawValue)
+        let words = (origin.node.rawValue.bigEndian, origin.epoch.rawValue.bigEndian, time.rawValue.bigEndian)
+        withUnsafeBytes(of: words) { encoder.append($0) }
         return encoder.flush()
     }
 }

@@ -73,33 +73,15 @@ extension JSONView {
 
     /// Returns the values of the keys in `names`, in that order. Reads the text once, and ignores other keys.
     ///
+    /// - Parameter names: at most ``JSONFields/limit`` keys.
     /// - Throws: ``JSONError/duplicateKey(_:offset:)`` if one of the keys occurs twice, or
     ///   ``JSONError/wrongKind(found:expected:offset:)`` if `self` is not an object.
-    package func fields(_ names: [StaticString]) throws(JSONError) -> [JSONView?] {
+    package func fields(_ names: [StaticString]) throws(JSONError) -> JSONFields {
         try requireObject()
-        return try walk { (walker) throws(JSONError) -> [JSONView?] in
-            var found: [JSONView?] = names.map { _ in nil }
-            walker.enter()
-            while let member = walker.nextMember() {
-                // Unescape the key here, so that the loop below does not do it again for each name.
-                let decoded = member.keyIsEscaped ? unescaped(member.key) : nil
-                for index in names.indices {
-                    let isNamed = names[index].withUTF8Buffer { name in
-                        decoded?.elementsEqual(name) ?? matches(member, name, in: walker.base)
-                    }
-                    guard isNamed else { continue }
-                    guard found[index] == nil else {
-                        throw .duplicateKey("\(names[index])", offset: member.key.lowerBound - 1)
-                    }
-                    found[index] = part(member.value)
-                    break
-                }
-            }
-            return found
-        }
+        return try JSONFields(names, in: self)
     }
 
-    /// Like ``fields(_:)`` for a single key, but allocates no memory.
+    /// Like ``fields(_:)`` for a single key.
     package func field(_ name: StaticString) throws(JSONError) -> JSONView? {
         try requireObject()
         return try walk { (walker) throws(JSONError) -> JSONView? in

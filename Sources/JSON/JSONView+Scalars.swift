@@ -3,11 +3,20 @@ extension JSONView {
     ///
     /// Very long sequences of combining marks would make the text slow to compare and hash, so they are broken up with
     /// an invisible character.
-    package var string: String? { exactString?.streamSafe }
+    package var string: String? {
+        range.count <= String.alwaysStreamSafeBytes ? exactString : exactString?.streamSafe
+    }
 
     /// Like ``string``, but does not break up long sequences of combining marks (such as accents). Comparing or hashing
     /// such a sequence takes quadratic time.
-    package var exactString: String? { stringBytes.map { String(decoding: $0, as: UTF8.self) } }
+    package var exactString: String? {
+        guard kind == .string else { return nil }
+        let content = range.lowerBound + 1..<range.upperBound - 1
+        guard !hasEscapes(in: content) else { return String(decoding: unescaped(content), as: UTF8.self) }
+        return text.withUnsafeBufferPointer {
+            String(decoding: UnsafeBufferPointer(rebasing: $0[content]), as: UTF8.self)
+        }
+    }
 
     /// The unescaped text of a string in UTF-8; `nil` for other types. If there are no escapes, it is a slice of
     /// ``text``.
@@ -64,14 +73,18 @@ extension JSONView {
 
     /// Returns the content of a string as UTF-8, with escapes decoded.
     func unescaped(_ content: Range<Int>) -> ArraySlice<UInt8> {
-        let isEscaped = text.withUnsafeBufferPointer { buffer in
-            buffer[content].contains(ASCII.backslash)
-        }
-        guard isEscaped else { return text[content] }
+        guard hasEscapes(in: content) else { return text[content] }
         var result: [UInt8] = []
         result.reserveCapacity(content.count)
         appendUnescaped(content, to: &result)
         return result[...]
+    }
+
+    /// Whether the content of a string contains a backslash.
+    private func hasEscapes(in content: Range<Int>) -> Bool {
+        // A quote in the content is always escaped, so the first delimiter is a backslash.
+        walk { WordScan.firstDelimiter($0.base, from: content.lowerBound, end: content.upperBound) }
+            < content.upperBound
     }
 
     /// Like ``unescaped(_:)``, but appends to a buffer that the caller can reuse.

@@ -10,6 +10,19 @@ package struct JSONView: Sendable {
         case number = "a number"
         case bool = "a boolean"
         case null = "null"
+
+        /// The type of the valid value that starts with this byte.
+        @inline(__always)
+        init(firstByte: UInt8) {
+            switch firstByte {
+            case ASCII.quote: self = .string
+            case ASCII.openBrace: self = .object
+            case ASCII.openBracket: self = .array
+            case ASCII.n: self = .null
+            case ASCII.t, ASCII.f: self = .bool
+            default: self = .number
+            }
+        }
     }
 
     /// The whole text that contains the value.
@@ -44,6 +57,11 @@ package struct JSONView: Sendable {
 
     /// The value exactly as it was sent.
     package var bytes: ArraySlice<UInt8> { text[range] }
+
+    /// A copy of ``bytes``, which does not keep the whole text in memory.
+    package var copiedBytes: [UInt8] {
+        text.withUnsafeBufferPointer { Array(UnsafeBufferPointer(rebasing: $0[range])) }
+    }
 
     package var isNull: Bool { kind == .null }
 

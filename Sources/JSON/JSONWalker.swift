@@ -42,20 +42,11 @@ struct JSONWalker {
 
     private mutating func value() -> Item {
         let start = position
-        let kind: JSONView.Kind
-        switch base[position] {
-        case ASCII.quote:
-            kind = .string
-            skipString()
-        case ASCII.openBrace:
-            kind = .object
-            skipContainer()
-        case ASCII.openBracket:
-            kind = .array
-            skipContainer()
-        case let first:
-            kind = first == ASCII.n ? .null : first == ASCII.t || first == ASCII.f ? .bool : .number
-            skipWord()
+        let kind = JSONView.Kind(firstByte: base[position])
+        switch kind {
+        case .string: skipString()
+        case .object, .array: skipContainer()
+        case .number, .bool, .null: skipWord()
         }
         return Item(range: Range(uncheckedBounds: (start, position)), kind: kind)
     }

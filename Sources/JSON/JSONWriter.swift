@@ -27,8 +27,7 @@ package struct JSONWriter: Sendable {
 
     /// Writes a key that is known at compile time.
     package mutating func key(_ name: StaticString) {
-        separate()
-        name.withUTF8Buffer { appendQuoted($0) }
+        name.withUTF8Buffer { appendString($0) }
         bytes.append(ASCII.colon)
         needsComma = false
     }
@@ -38,14 +37,15 @@ package struct JSONWriter: Sendable {
     ///
     /// This is much faster than ``key(_:)``. Use it in code that runs for every message.
     package mutating func verbatim(_ text: StaticString) {
-        text.withUTF8Buffer { bytes.append(contentsOf: $0) }
+        needsComma = false
+        text.withUTF8Buffer { appendValue($0) }
         needsComma = false
     }
 
     /// Starts an object with precomputed text that ends with a key, such as `{"type":"event","topic":`.
     package mutating func beginObject(verbatim text: StaticString) {
-        separate()
-        verbatim(text)
+        text.withUTF8Buffer { appendValue($0) }
+        needsComma = false
     }
 
     /// Writes a key that is only known at run time.
@@ -57,37 +57,28 @@ package struct JSONWriter: Sendable {
 
     /// Writes a string, and escapes it (RFC 8259 §7).
     package mutating func string(_ value: String) {
-        separate()
         var value = value
-        value.withUTF8 { appendQuoted($0) }
+        value.withUTF8 { appendString($0) }
     }
 
     /// Writes a string of at most `limit` bytes.
     ///
-    /// - Parameter fill: writes the string's bytes into a temporary buffer, and returns their count. The string must be
+    /// - Parameter fill: writes the string's bytes into the given buffer, and returns their count. The string must be
     ///   valid UTF-8, and must not contain characters that need escaping.
     package mutating func string(upTo limit: Int, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int) {
-        separate()
-        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: limit + 2) { room in
-            room.initializeElement(at: 0, to: ASCII.quote)
-            let end = fill(UnsafeMutableBufferPointer(rebasing: room[1...limit])) + 1
-            room.initializeElement(at: end, to: ASCII.quote)
-            bytes.append(contentsOf: UnsafeBufferPointer(rebasing: room[...end]))
+        appendValue(upTo: limit + 2) { room in
+            let end = fill(UnsafeMutableBufferPointer(start: room + 1, count: limit)) + 1
+            precondition(end <= limit + 1, "the string exceeds its limit")
+            (room[0], room[end]) = (ASCII.quote, ASCII.quote)
+            return end + 1
         }
     }
 
     /// Writes a signed integer with all its digits, even if a `Double` cannot represent it exactly.
-    package mutating func integer(_ value: Int64) {
-        separate()
-        if value < 0 { bytes.append(ASCII.minus) }
-        appendDigits(value.magnitude)
-    }
+    package mutating func integer(_ value: Int64) { appendNumber(value.magnitude, isNegative: value < 0) }
 
     /// Writes an unsigned integer with all its digits, even if a `Double` cannot represent it exactly.
-    package mutating func unsigned(_ value: UInt64) {
-        separate()
-        appendDigits(value)
-    }
+    package mutating func unsigned(_ value: UInt64) { appendNumber(value, isNegative: false) }
 
     /// Writes a `Double` in the shortest form that round-trips. Infinity and NaN are written as `null`, because JSON
     /// cannot represent them.
@@ -99,24 +90,41 @@ package struct JSONWriter: Sendable {
 
     /// Writes `true` or `false`.
     package mutating func bool(_ value: Bool) {
-        separate()
-        bytes.append(contentsOf: (value ? "true" : "false").utf8)
+        let text: StaticString = value ? "true" : "false"
+        text.withUTF8Buffer { appendValue($0) }
     }
 
     /// Writes `null`.
-    package mutating func null() {
-        separate()
-        bytes.append(contentsOf: "null".utf8)
-    }
+    package mutating func null() { ("null" as StaticString).withUTF8Buffer { appendValue($0) } }
 
     /// Writes JSON text without validating it.
-    package mutating func raw(_ value: ArraySlice<UInt8>) {
-        separate()
-        bytes.append(contentsOf: value)
-    }
+    package mutating func raw(_ value: ArraySlice<UInt8>) { value.withUnsafeBufferPointer { appendValue($0) } }
 
     /// Writes JSON text without validating it.
-    package mutating func raw(_ value: [UInt8]) { raw(value[...]) }
+    package mutating func raw(_ value: [UInt8]) { value.withUnsafeBufferPointer { appendValue($0) } }
+
+    /// Appends a value of at most `limit` bytes, after a comma if one is needed. One such step is much faster than
+    /// appending the value piece by piece, because each append checks the array's capacity and ownership.
+    ///
+    /// - Parameter fill: writes the value at the given address, and returns its length.
+    @inline(__always)
+    private mutating func appendValue(upTo limit: Int, _ fill: (UnsafeMutablePointer<UInt8>) -> Int) {
+        let start = needsComma ? 1 : 0
+        needsComma = true
+        bytes.append(addingCapacity: limit + 1) { span in
+            span.withUnsafeMutableBufferPointer { room, count in
+                room[0] = ASCII.comma
+                count = start + fill(room.baseAddress! + start)
+            }
+        }
+    }
+
+    private mutating func appendValue(_ text: UnsafeBufferPointer<UInt8>) {
+        appendValue(upTo: text.count) { room in
+            if let base = text.baseAddress { room.initialize(from: base, count: text.count) }
+            return text.count
+        }
+    }
 
     @inline(__always)
     private mutating func separate() {
@@ -135,20 +143,33 @@ package struct JSONWriter: Sendable {
         needsComma = true
     }
 
-    private mutating func appendDigits(_ value: UInt64) {
-        var rest = value
-        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 20) { buffer in
-            var start = buffer.count
-            repeat {
-                start -= 1
-                buffer.initializeElement(at: start, to: ASCII.zero + UInt8(truncatingIfNeeded: rest % 10))
+    private mutating func appendNumber(_ magnitude: UInt64, isNegative: Bool) {
+        appendValue(upTo: 21) { room in
+            let start = isNegative ? 1 : 0
+            room[0] = ASCII.minus
+            var (end, rest) = (start + 1, magnitude / 10)
+            while rest > 0 { (end, rest) = (end + 1, rest / 10) }
+            rest = magnitude
+            for index in (start..<end).reversed() {
+                room[index] = ASCII.zero + UInt8(truncatingIfNeeded: rest % 10)
                 rest /= 10
-            } while rest != 0
-            bytes.append(contentsOf: UnsafeBufferPointer(rebasing: buffer[start...]))
+            }
+            return end
         }
     }
 
-    private mutating func appendQuoted(_ content: UnsafeBufferPointer<UInt8>) {
+    private mutating func appendString(_ content: UnsafeBufferPointer<UInt8>) {
+        guard let base = content.baseAddress, WordScan.firstEscaped(base, from: 0, end: content.count) == content.count
+        else { return appendStringWithEscapes(content) }
+        appendValue(upTo: content.count + 2) { room in
+            (room + 1).initialize(from: base, count: content.count)
+            (room[0], room[content.count + 1]) = (ASCII.quote, ASCII.quote)
+            return content.count + 2
+        }
+    }
+
+    private mutating func appendStringWithEscapes(_ content: UnsafeBufferPointer<UInt8>) {
+        separate()
         bytes.append(ASCII.quote)
         if let base = content.baseAddress {
             var start = 0

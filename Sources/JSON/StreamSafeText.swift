@@ -3,6 +3,9 @@ extension String {
     /// name of up to 255 bytes is never changed.
     private static var combiningMarkLimit: Int { 128 }
 
+    /// Texts of up to this many bytes are too short for ``streamSafe`` to change them.
+    static var alwaysStreamSafeBytes: Int { 2 * combiningMarkLimit }
+
     /// A copy of the text without very long sequences of combining marks. Such sequences are split by inserting the
     /// invisible character U+034F (as in UAX #15 §13).
     ///
@@ -10,7 +13,7 @@ extension String {
     /// the sequences must be short.
     package var streamSafe: String {
         // In UTF-8, all combining marks start with 0xCC or a higher byte.
-        guard utf8.count > 2 * Self.combiningMarkLimit, utf8.contains(where: { $0 >= 0xCC }) else { return self }
+        guard utf8.count > Self.alwaysStreamSafeBytes, utf8.contains(where: { $0 >= 0xCC }) else { return self }
         var result = ""
         var (copied, marks) = (startIndex, 0)
         for index in unicodeScalars.indices {

@@ -86,6 +86,18 @@ struct ViewTests {
         #expect(try json("{}").fields(["a"]).count == 1)
     }
 
+    @Test("finds as many fields as the limit allows, with their types")
+    func fieldLimit() throws {
+        let names: [StaticString] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"]
+        #expect(names.count == JSONFields.limit)
+        let view = try json(#"{"p":-1,"a":"","b":{},"c":[],"d":null,"e":true,"f":false,"pp":0}"#)
+        let found = try view.fields(names)
+        #expect(found.compactMap { $0?.kind } == [.string, .object, .array, .null, .bool, .bool, .number])
+        #expect(found[15]?.integer == -1 && found.hasValue(from: 15))
+        let fewer = try view.fields(Array(names.dropLast()))
+        #expect(fewer.hasValue(from: 5) && !fewer.hasValue(from: 6) && !fewer.hasValue(from: 15))
+    }
+
     @Test("accepts empty arrays and objects with any whitespace", arguments: ["[]", "[ ]", "{}", "{\n}"])
     func empty(text: String) throws {
         let view = try json(text)

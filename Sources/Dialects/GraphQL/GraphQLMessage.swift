@@ -17,7 +17,7 @@ enum GraphQLMessage {
     }
 
     init(_ text: [UInt8]) throws(Malformed) {
-        let fields: [JSONView?]
+        let fields: JSONFields
         do throws(JSONError) {
             fields = try JSONView(parsing: text).fields(["type", "id", "payload"])
         } catch {

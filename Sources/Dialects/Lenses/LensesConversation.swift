@@ -97,7 +97,7 @@ package final class LensesConversation: TranslatingDialect {
 
     private static func query(_ text: [UInt8]) throws(Refusal) -> (Query, LensesSettings, stats: Bool) {
         let view: JSONView
-        let fields: [JSONView?]
+        let fields: JSONFields
         do throws(JSONError) {
             view = try JSONView(parsing: text)
             fields = try view.fields(["sql", "live", "stats"])

@@ -57,7 +57,7 @@ struct LiveAttributes {
     /// Returns the topic names in the attribute `topicName`, or in its alias `topic` or `name`. The value can be `"a"`,
     /// `"a,b,c"` or `["a", "b"]`. Throws if there are more than `limit` names.
     func topicTexts(upTo limit: Int = Self.topicLimit) throws(Refusal) -> [String] {
-        let fields = try LiveFields(view, "topicName", "topic", "name")
+        let fields = try view.requestFields(["topicName", "topic", "name"])
         if let text = Self.singleTopic(fields[0], fields[1], fields[2]) { return [text] }
         return try topicTexts([fields[0], fields[1], fields[2]], upTo: limit)
     }
@@ -95,10 +95,14 @@ struct LiveAttributes {
     /// Returns all topics that the message names. Throws if there are more than ``topicLimit``.
     func topics() throws(Refusal) -> [TopicName] { try topics(of: try topicTexts()) }
 
-    /// Like ``topics()``, but takes the values of `topicName`, `topic` and `name`, already looked up.
-    func topics(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) throws(Refusal) -> [TopicName] {
-        if let text = Self.singleTopic(topicName, topic, name) { return [try Self.topic(text)] }
-        return try topics(of: try topicTexts([topicName, topic, name], upTo: Self.topicLimit))
+    /// Like ``topics()``, but takes the values of `topicName`, `topic` and `name`, already looked up. The first topic
+    /// is separate, so that a single topic needs no array.
+    func topics(
+        _ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?
+    ) throws(Refusal) -> (first: TopicName, others: [TopicName]) {
+        if let text = Self.singleTopic(topicName, topic, name) { return (try Self.topic(text), []) }
+        var others = try topics(of: try topicTexts([topicName, topic, name], upTo: Self.topicLimit))
+        return (others.removeFirst(), others)
     }
 
     /// A fast path for the common case that `topicName` holds exactly one topic. Returns that topic, or nil in any

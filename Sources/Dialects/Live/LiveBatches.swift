@@ -33,7 +33,7 @@ struct LiveBatches {
 
     /// Returns the requests in a batch.
     func items(of message: LiveMessage) throws(Refusal) -> [JSONView] {
-        let messages = try LiveFields(message.attributes, "messages")[0]
+        let messages = try message.attributes.requestFields(["messages"])[0]
         guard let messages, messages.kind == .array else {
             throw .invalidMessage(
                 "\"messages\" is \(messages?.kind.rawValue ?? "missing"); it must be an array of requests")

@@ -108,17 +108,20 @@ package enum LiveCommands {
         return conditions
     }
 
+    /// Publishes are by far the most frequent commands, so all their attributes are looked up in one pass.
+    private static let publishKeys: [StaticString] = [
+        "topicName", "topic", "name", "message", "event", "key", "messageId", "ack", "ttl", "readers", "source",
+        "encoding", "headers", "except",
+    ]
+
     static func publish(_ attributes: LiveAttributes, hasID: Bool) throws(Refusal) -> [Command] {
-        // Publishes are by far the most frequent commands, so all attributes are looked up in one pass.
-        let fields = try LiveFields(
-            attributes.view, "topicName", "topic", "name", "message", "event", "key", "messageId", "ack", "ttl",
-            "readers", "source", "encoding", "headers", "except")
-        let topics = try attributes.topics(fields[0], fields[1], fields[2])
+        let fields = try attributes.view.requestFields(publishKeys)
+        let (topic, otherTopics) = try attributes.topics(fields[0], fields[1], fields[2])
         guard let message = fields[3] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
         }
         var publish = Command.Publish(
-            topic: topics[0], payload: Array(message.bytes),
+            topic: topic, payload: message.copiedBytes,
             event: try attributes.string(fields[4], named: "event") ?? "new-message",
             key: try attributes.string(fields[5], named: "key"),
             messageID: try attributes.string(fields[6], named: "messageId"),
@@ -130,6 +133,19 @@ package enum LiveCommands {
             }
             publish.acknowledgement = level
         }
+        if fields.hasValue(from: 8) { try applyRareFields(fields, of: attributes, message, to: &publish) }
+        var commands = [Command.publish(publish)]
+        for topic in otherTopics {
+            publish.topic = topic
+            commands.append(.publish(publish))
+        }
+        return commands
+    }
+
+    /// Applies the attributes in ``publishKeys`` that most publishes do not have.
+    private static func applyRareFields(
+        _ fields: JSONFields, of attributes: LiveAttributes, _ message: JSONView, to publish: inout Command.Publish
+    ) throws(Refusal) {
         publish.timeToLive = try attributes.integer(fields[8], named: "ttl", in: 1...millisecondLimit)
             .map { .milliseconds($0) }
         try publish.setContent(message, encoding: fields[11], headers: fields[12])
@@ -140,11 +156,6 @@ package enum LiveCommands {
                 throw .invalidMessage("\"source\" must be \"database\" or omitted")
             }
             publish.isFromDatabase = true
-        }
-        guard topics.count > 1 else { return [.publish(publish)] }
-        return topics.map { topic in
-            publish.topic = topic
-            return .publish(publish)
         }
     }
 

@@ -11,6 +11,7 @@ struct LiveMessage {
 
     /// The size limit of an id in bytes, with quotes.
     static let idLimit = 256
+    private static let keys: [StaticString] = ["id", "method", "attributes"]
 
     /// Parses a text frame. Sets `method` and `id` as soon as they are known, so that the caller can use them in an
     /// error reply.
@@ -31,7 +32,7 @@ struct LiveMessage {
             throw .invalidMessage(
                 "the message is \(view.kind.rawValue); it must be an object {\"method\": …, \"attributes\": {…}}")
         }
-        let fields = try LiveFields(view, "id", "method", "attributes")
+        let fields = try view.requestFields(Self.keys)
         id = try Self.id(fields[0])
         method = fields[1]?.string ?? ""
         // Shorten an overlong method name, because the error response repeats the name. No valid name is this long.
@@ -75,26 +76,16 @@ struct LiveMessage {
         guard view.kind == .string || view.kind == .number else {
             throw .invalidMessage("\"id\" is \(view.kind.rawValue); it must be a string or a number")
         }
-        guard view.bytes.count <= idLimit else {
-            throw .invalidMessage("\"id\" has \(view.bytes.count) bytes; it may have at most \(idLimit)")
+        guard view.range.count <= idLimit else {
+            throw .invalidMessage("\"id\" has \(view.range.count) bytes; it may have at most \(idLimit)")
         }
-        return Array(view.bytes)
+        return view.copiedBytes
     }
 }
 
-/// The values of several keys of an object, found in one pass.
-struct LiveFields {
-    private let values: [JSONView?]
-
-    /// Throws if a key occurs twice.
-    init(_ view: JSONView, _ names: StaticString...) throws(Refusal) {
-        do throws(JSONError) {
-            values = try view.fields(names)
-        } catch {
-            throw .invalidMessage(error.description)
-        }
+extension JSONView {
+    /// Like ``JSONView/fields(_:)``, but throws a refusal for the client.
+    func requestFields(_ names: [StaticString]) throws(Refusal) -> JSONFields {
+        do throws(JSONError) { return try fields(names) } catch { throw .invalidMessage(error.description) }
     }
-
-    /// Returns the value of one key. `index` is the key's position in the initializer's `names`.
-    subscript(index: Int) -> JSONView? { values[index] }
 }

@@ -6,7 +6,7 @@ import Model
 enum LiveRequests {
     /// Parses `{"topicName", "message", "timeout"?}` into one request for each topic.
     static func requests(_ attributes: LiveAttributes) throws(Refusal) -> [Command] {
-        guard let message = try LiveFields(attributes.view, "message")[0] else {
+        guard let message = try attributes.view.requestFields(["message"])[0] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
         }
         let timeout = try attributes.integer("timeout", in: 1...300_000)
@@ -22,7 +22,7 @@ enum LiveRequests {
     ///
     /// If `done` is missing, the reply is the last one.
     static func reply(_ attributes: LiveAttributes) throws(Refusal) -> Command {
-        let fields = try LiveFields(attributes.view, "replyTo", "message", "done", "error")
+        let fields = try attributes.view.requestFields(["replyTo", "message", "done", "error"])
         guard let text = try attributes.string(fields[0], named: "replyTo") else {
             throw .invalidMessage("\"replyTo\" is missing; it must be the \"replyTo\" of the request to answer")
         }

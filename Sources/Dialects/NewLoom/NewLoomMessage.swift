@@ -18,7 +18,7 @@ struct NewLoomMessage {
     }
 
     init(_ text: [UInt8], _ endpoint: NewLoomConversation.Endpoint) throws(Refusal) {
-        let fields: [JSONView?]
+        let fields: JSONFields
         do throws(JSONError) {
             fields = try JSONView(parsing: text).fields([
                 "type", "chat_id", "content", "is_typing", "message_id", "status",

@@ -28,7 +28,7 @@ struct RustyDBMessage {
             throw .invalidMessage(
                 "the message is \(view.kind.rawValue); it must be an object {\"type\": …, \"payload\": {…}}")
         }
-        let fields = try LiveFields(view, "type", "id", "payload")
+        let fields = try view.requestFields(["type", "id", "payload"])
         if let given = fields[1], !given.isNull {
             guard given.kind == .string || given.kind == .number else {
                 throw .invalidMessage("\"id\" is \(given.kind.rawValue); it must be a string or a number")

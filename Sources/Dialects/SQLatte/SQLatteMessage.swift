@@ -25,7 +25,7 @@ struct SQLatteMessage {
             throw .invalidMessage(
                 "the message is \(view.kind.rawValue); it must be an object {\"type\": …, \"data\": {…}}")
         }
-        let fields = try LiveFields(view, "type", "data")
+        let fields = try view.requestFields(["type", "data"])
         guard let name = fields[0] else { throw .invalidMessage("\"type\" is missing; \(Self.typesKnown)") }
         guard let word = name.string else {
             throw .invalidMessage("\"type\" is \(name.kind.rawValue); it must be a string")

@@ -9,7 +9,7 @@ struct TokenClaims {
     /// The claim that identifies which password the user logged in with.
     static let passwordKey: StaticString = "password_id"
 
-    private let fields: [JSONView?]
+    private let fields: JSONFields
 
     init(_ bytes: [UInt8]) throws(Refusal) {
         do {

@@ -82,7 +82,7 @@ package struct TokenVerifier: Sendable {
     /// Finds the key that matches both the `kid` and the `alg` in a token's header, so that a key is never used with
     /// the wrong algorithm.
     private func key(for head: [UInt8]) throws(Refusal) -> (TokenKey, TokenAlgorithm) {
-        let fields: [JSONView?]
+        let fields: JSONFields
         do {
             fields = try JSONView(parsing: head).fields(["alg", "kid", "crit"])
         } catch {

@@ -15,7 +15,7 @@ struct GraphQLRequest: Sendable {
 
     /// Parses the request object.
     init(_ view: JSONView) throws(GraphQLError) {
-        let fields: [JSONView?]
+        let fields: JSONFields
         do throws(JSONError) {
             fields = try view.fields(["query", "operationName", "variables"])
         } catch {
