@@ -8,13 +8,15 @@ extension Log {
     package mutating func append(_ batch: [Sequenced]) throws(StorageError) {
         guard let last = batch.last else { return }
         if let failure { throw failure }
-        var previous = appendedThrough
+        var (previous, size, count) = (appendedThrough, SegmentFormat.batchHeaderSize, 0)
         for sequenced in batch {
             precondition(sequenced.sequence > previous, "local sequence numbers must increase")
             previous = sequenced.sequence
+            guard !sequenced.record.isOfMemory else { continue }
+            size += RecordBuffer.cost(of: sequenced.record)
+            count += 1
         }
-        let size = batch.reduce(64) { $0 + ($1.record.isOfMemory ? 0 : RecordBuffer.cost(of: $1.record)) }
-        var writer = BatchWriter(reservingCapacity: size)
+        var writer = BatchWriter(reservingCapacity: size, frames: count)
         for sequenced in batch where !sequenced.record.isOfMemory {
             writer.append(sequenced.record, sequence: sequenced.sequence)
         }
@@ -25,8 +27,8 @@ extension Log {
             if wasDurable { syncProgress.advance(to: durable, through: last.sequence) }
             return
         }
+        let number = try write(&writer)
         let frames = writer.frames
-        let number = try write(writer)
         let base = segments[number].size
         var index = 0
         for sequenced in batch {
@@ -48,14 +50,14 @@ extension Log {
     }
 
     /// Appends a batch to the active segment. Returns the segment's number.
-    private mutating func write(_ writer: consuming BatchWriter) throws(StorageError) -> UInt32 {
-        do { return try writeBatch(writer) } catch {
+    private mutating func write(_ writer: inout BatchWriter) throws(StorageError) -> UInt32 {
+        do { return try writeBatch(&writer) } catch {
             if error == .full { reserve.markDiskFull() }
             throw error
         }
     }
 
-    private mutating func writeBatch(_ writer: consuming BatchWriter) throws(StorageError) -> UInt32 {
+    private mutating func writeBatch(_ writer: inout BatchWriter) throws(StorageError) -> UInt32 {
         let firstSequence = writer.frames[0].sequence
         try segments.cleanTail(in: storage)
         var isNew = true

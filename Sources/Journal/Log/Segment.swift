@@ -49,10 +49,9 @@ package struct Segment: Sendable {
     mutating func add(_ record: Record, sequence: UInt64) {
         lastSequence = max(lastSequence, sequence)
         recordCount += 1
-        if positions[record.origin, record.slot] == 0 {
+        if positions.advance(record.origin, record.slot, to: record.position) == 0 {
             firstPositions.advance(record.origin, record.slot, to: record.position)
         }
-        positions.advance(record.origin, record.slot, to: record.position)
     }
 
     /// Returns the file position at which to start searching for the record with this sequence number.

@@ -66,8 +66,7 @@ package struct LoopMailboxes: Sendable {
     /// - Parameter caller: the loop that adds the batch. It is awake, so it is never in the result.
     package mutating func append(_ batch: [Sequenced], from caller: Int? = nil) -> [Int] {
         guard !batch.isEmpty else { return [] }
-        let cost = Self.cost(of: batch)
-        let topicChanges = Self.topicChanges(in: batch)
+        let (cost, topicChanges) = Self.weight(of: batch)
         var woken: [Int] = []
         let canWait = boxes.contains { $0.areWakeupsSuspended } && batch.allSatisfy { Self.canWait($0.record) }
         for loop in boxes.indices {
@@ -111,8 +110,9 @@ package struct LoopMailboxes: Sendable {
         guard total - start > count else { return (drain(loop), false) }
         let batch = Array(boxes[loop].records[start..<start + count])
         boxes[loop].start = start + count
-        boxes[loop].bytes -= Self.cost(of: batch)
-        if boxes[loop].topicChanges > 0 { boxes[loop].topicChanges -= Self.topicChanges(in: batch) }
+        let (cost, topicChanges) = Self.weight(of: batch)
+        boxes[loop].bytes -= cost
+        boxes[loop].topicChanges -= topicChanges
         if boxes[loop].start * 2 > total {
             boxes[loop].records.removeFirst(boxes[loop].start)
             boxes[loop].start = 0
@@ -120,9 +120,13 @@ package struct LoopMailboxes: Sendable {
         return (batch, true)
     }
 
-    private static func topicChanges(in batch: [Sequenced]) -> Int { batch.count { $0.transition != nil } }
-
-    private static func cost(of batch: [Sequenced]) -> Int {
-        batch.reduce(0) { $0 + overhead + $1.record.payloadCount }
+    /// The approximate memory that a batch uses, and the number of topic changes in it.
+    private static func weight(of batch: [Sequenced]) -> (bytes: Int, topicChanges: Int) {
+        var (bytes, topicChanges) = (batch.count * overhead, 0)
+        for item in batch {
+            bytes += item.record.payloadCount
+            if item.changesTopic { topicChanges += 1 }
+        }
+        return (bytes, topicChanges)
     }
 }

@@ -68,6 +68,12 @@ package struct TopicGeneration: Hashable, Sendable {
         self.name = name
         self.generation = generation
     }
+
+    /// Each message is looked up several times in a `CompactDictionary`, which uses this hash. The name's hash is
+    /// already random, so it does not need to be hashed again.
+    package var hashValue: Int { Int(name.shortHash &+ generation &* 0x9E37_79B9) }
+
+    package func hash(into hasher: inout Hasher) { hasher.combine(hashValue) }
 }
 
 /// The limits of the sequencer.

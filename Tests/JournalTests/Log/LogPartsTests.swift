@@ -136,6 +136,23 @@ struct EpochsTests {
         #expect(epochs.ended(before: .at(3_000)).isEmpty && epochs.ended(before: .at(3_001)) == [old])
     }
 
+    @Test("keep the newest time of each, however their records alternate")
+    func alternating() {
+        var (epochs, expected, random) = (Epochs(), [Origin: HybridTime](), RandomSource(seed: 1))
+        for _ in 0..<200 {
+            let origin = Bool.random(using: &random) ? old : new
+            if Int.random(in: 0..<10, using: &random) == 0 {
+                epochs.forget(origin)
+                expected[origin] = nil
+            } else {
+                let time = HybridTime(rawValue: random.next())
+                epochs.observe(origin, at: time)
+                expected[origin] = max(expected[origin] ?? time, time)
+            }
+            #expect(epochs.lastTimes == expected)
+        }
+    }
+
     @Test("stay forgotten up to the highest forgotten epoch")
     func forgotten() {
         var epochs = Epochs(forgotten: [old.node: new.epoch])

@@ -181,4 +181,15 @@ struct CRC32CTests {
         #expect(CRC32C.checksum(Array(0..<32)) == 0x46DD_794E)
         #expect(CRC32C.checksum(Array("123456789".utf8)) == 0xE306_9283)
     }
+
+    @Test("is the same with and without the CPU's instruction, for every length and in two steps")
+    func tables() {
+        var random = RandomSource(seed: 1)
+        for count in 0...100 {
+            let bytes = (0..<count).map { _ in UInt8.random(in: 0...255, using: &random) }
+            let start = bytes[..<(count / 3)].withUnsafeBytes { CRC32C.checksumByTables($0) }
+            let whole = bytes[(count / 3)...].withUnsafeBytes { CRC32C.checksumByTables($0, after: start) }
+            #expect(CRC32C.checksum(bytes) == whole, "\(count) bytes")
+        }
+    }
 }

@@ -13,7 +13,8 @@ struct BatchWriter {
     private(set) var frames: [Frame] = []
     private var writer: ByteWriter
 
-    init(reservingCapacity capacity: Int = 4_096) {
+    init(reservingCapacity capacity: Int = 4_096, frames count: Int = 0) {
+        frames.reserveCapacity(count)
         writer = ByteWriter(reservingCapacity: capacity)
         writer.zeros(SegmentFormat.batchHeaderSize)
     }
@@ -48,8 +49,9 @@ struct BatchWriter {
     /// Completes the header and returns the encoded batch.
     ///
     /// - Parameter durable: how far the log has been synced to disk. The header stores this location.
-    consuming func encoded(durable: LogLocation) -> [UInt8] {
+    mutating func encoded(durable: LogLocation) -> [UInt8] {
         var header: [UInt8] = []
+        header.reserveCapacity(SegmentFormat.batchHeaderSize)
         header.append(integer: SegmentFormat.batchMagic)
         header.append(integer: UInt32(length - SegmentFormat.batchHeaderSize))
         header.append(integer: UInt32(frames.count))

@@ -1,8 +1,9 @@
-/// The Castagnoli CRC (RFC 3720 §12.1, reflected polynomial 0x1EDC6F41), computed eight bytes at a time.
-///
-/// See Kounavis and Berry, "A Systematic Approach to Building High Performance Software-based CRC Generators", ISCC
-/// 2005.
+import CChecksum
+
+/// The Castagnoli CRC (RFC 3720 §12.1, reflected polynomial 0x1EDC6F41). It uses the CPU's instruction if there is one.
 package enum CRC32C {
+    private static let hasInstruction = roost_has_crc32c()
+
     private static let tables: [UInt32] = {
         var tables = [UInt32](repeating: 0, count: 8 * 256)
         for index in 0..<256 {
@@ -23,6 +24,15 @@ package enum CRC32C {
 
     /// The checksum of `bytes`. To compute a checksum in several steps, pass the result of the last step as `previous`.
     static func checksum(_ bytes: UnsafeRawBufferPointer, after previous: UInt32 = 0) -> UInt32 {
+        guard hasInstruction else { return checksumByTables(bytes, after: previous) }
+        return ~roost_crc32c(~previous, bytes.baseAddress, bytes.count)
+    }
+
+    /// Computes the checksum on any CPU, eight bytes at a time.
+    ///
+    /// See Kounavis and Berry, "A Systematic Approach to Building High Performance Software-based CRC Generators", ISCC
+    /// 2005.
+    package static func checksumByTables(_ bytes: UnsafeRawBufferPointer, after previous: UInt32 = 0) -> UInt32 {
         tables.withUnsafeBufferPointer { tables in
             var value = ~previous
             var index = 0

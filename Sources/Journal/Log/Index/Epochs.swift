@@ -7,8 +7,11 @@ import Model
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]
-    /// For each node process (origin), the time of the newest record that it wrote.
-    package private(set) var lastTimes: [Origin: HybridTime] = [:]
+    /// Like ``lastTimes``, but the time of the origin in `current` may be outdated.
+    private var storedTimes: [Origin: HybridTime] = [:]
+    /// The origin of the last observed record, and its newest time. Records arrive in batches from one origin, so most
+    /// of them need no dictionary lookup.
+    private var current: (origin: Origin, time: HybridTime)?
     /// For each node, the newest epoch that has been removed from the log's indexes.
     package private(set) var forgotten: [NodeID: Epoch]
 
@@ -16,14 +19,21 @@ package struct Epochs: Sendable {
         self.forgotten = forgotten
     }
 
+    /// For each node process (origin), the time of the newest record that it wrote.
+    package var lastTimes: [Origin: HybridTime] {
+        var times = storedTimes
+        if let current { times[current.origin] = current.time }
+        return times
+    }
+
     /// Notes that `origin` wrote a record at `time`, and updates the newest known epoch of that node. Call it for every
     /// record.
     package mutating func observe(_ origin: Origin, at time: HybridTime) {
-        if let index = lastTimes.index(forKey: origin) {
-            if lastTimes.values[index] < time { lastTimes.values[index] = time }
-            return
+        if let current {
+            guard current.origin != origin else { return self.current = (origin, max(current.time, time)) }
+            storedTimes[current.origin] = current.time
         }
-        lastTimes[origin] = time
+        current = (origin, max(storedTimes[origin] ?? time, time))
         if newest[origin.node].map({ $0 < origin.epoch }) ?? true { newest[origin.node] = origin.epoch }
     }
 
@@ -37,7 +47,8 @@ package struct Epochs: Sendable {
     }
 
     package mutating func forget(_ origin: Origin) {
-        lastTimes[origin] = nil
+        storedTimes[origin] = nil
+        if current?.origin == origin { current = nil }
         forgotten[origin.node] = max(forgotten[origin.node] ?? origin.epoch, origin.epoch)
     }
 }

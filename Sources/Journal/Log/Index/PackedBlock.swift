@@ -38,7 +38,19 @@ package struct PackedBlock: Sendable {
         }
         // Reading a number always accesses two adjacent words, so allocate one extra word after the last row.
         words = [UInt64](repeating: 0, count: rows.count * Int(rowWidth) / 64 + 2)
-        for (index, row) in rows.enumerated() { write(row.columns, at: index) }
+        let (lowest, widths) = (lowest, widths)
+        words.withUnsafeMutableBufferPointer { words in
+            var bit = 0
+            for row in rows {
+                let columns = row.columns
+                for column in columns.indices where widths[column] > 0 {
+                    let bits = UInt128(columns[column] &- lowest[column]) &<< UInt128(bit & 63)
+                    words[bit >> 6] |= UInt64(truncatingIfNeeded: bits)
+                    words[bit >> 6 + 1] |= UInt64(truncatingIfNeeded: bits &>> 64)
+                    bit += Int(widths[column])
+                }
+            }
+        }
     }
 
     /// A lower and an upper bound for the values in a column.
