@@ -4,7 +4,15 @@ import Model
 /// The newest records that this node has written, kept in memory for peers that are almost up to date. When they exceed
 /// a size limit, the oldest ones are removed.
 package struct RecordTail {
-    private var records = Deque<Sequenced>()
+    /// The fields of a `Sequenced` that peers need. The others describe the record's effects on this node, and take a
+    /// lot of memory.
+    package struct Entry {
+        package let sequence: UInt64
+        package let record: Record
+        package let isSyncDeferred: Bool
+    }
+
+    private var records = Deque<Entry>()
     private var bytes = 0
     private let limit: Int
     /// How many old records have been removed so far. This is also the index of the oldest record that is still in
@@ -28,13 +36,10 @@ package struct RecordTail {
     /// The index that the next record will have.
     package var end: Int { base + records.count }
 
-    package subscript(index: Int) -> Sequenced { records[index - base] }
+    package subscript(index: Int) -> Entry { records[index - base] }
 
     package mutating func append(_ record: Sequenced) {
-        // Keep only the fields that peers need. The rest of a `Sequenced` describes the record's effects on this node,
-        // and takes a lot of memory.
-        records.append(
-            Sequenced(sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred))
+        records.append(Entry(sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred))
         lastSequence = record.sequence
         bytes += Self.cost(of: record.record)
         while bytes > limit, records.count > 1 { dropFirst() }

@@ -26,8 +26,9 @@ package struct RecordPulls {
 
     /// Notes that a new record written by the process `origin` has arrived.
     package mutating func progressed(_ origin: Origin, at now: MonotonicTime) {
-        pulls[origin]?.lastRecord = now
-        pulls[origin]?.hasBroughtRecords = true
+        guard let index = pulls.index(forKey: origin) else { return }
+        pulls.values[index].lastRecord = now
+        pulls.values[index].hasBroughtRecords = true
     }
 
     /// Called when the peer `holder` has finished answering a request for records. If the answer had new records,

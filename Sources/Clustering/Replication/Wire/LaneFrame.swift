@@ -76,8 +76,10 @@ package struct LaneFrame: Sendable {
         var frame = LaneFrame(
             version: version, sequence: try reader.ordinal(), received: try reader.ordinal(),
             durable: try reader.ordinal(), credit: try reader.varint(), items: [])
+        var previous: Message?
         while !reader.isAtEnd {
-            let item = try LaneItem.decode(from: &reader)
+            let item = try LaneItem.decode(from: &reader, after: previous)
+            if case .record(let record) = item { previous = record.message }
             guard item.needs <= version else { throw .invalid("an item of version \(item.needs)") }
             frame.items.append(item)
         }

@@ -98,13 +98,14 @@ extension LaneItem {
         }
     }
 
-    static func decode(from reader: inout ByteReader) throws(FormatError) -> LaneItem {
+    /// - Parameter previous: see `Record.decode(from:after:)`.
+    static func decode(from reader: inout ByteReader, after previous: Message?) throws(FormatError) -> LaneItem {
         let kind = try reader.u8()
         switch kind {
         case 1:
             let epoch = Epoch(rawValue: try reader.u64())
             return .start(try VersionVector.decode(from: &reader), epoch: epoch)
-        case 2: return .record(try Record.decode(from: &reader))
+        case 2: return .record(try Record.decode(from: &reader, after: previous))
         case 3: return .absent(try reader.absentRun())
         case 4: return .vector(try VersionVector.decode(from: &reader))
         case 5:
