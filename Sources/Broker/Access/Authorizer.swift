@@ -41,11 +41,10 @@ package final class Authorizer {
 
     /// Returns the reason why the session may not read a topic; nil if it may.
     package func readRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
-        guard let session = context.sessions[ifOpen: sessionIndex], let state = context.topics[ifKnown: topic] else {
-            return nil
-        }
-        return context.access.refusal(
-            of: .read, on: state.name, context.topics.readDefinition(of: state), for: session.principal)
+        guard let principal = context.sessions.principal(ifOpen: sessionIndex),
+            let definition = context.topics.readDefinition(ifKnown: topic)
+        else { return nil }
+        return context.access.refusal(of: .read, on: context.topics[topic].name, definition, for: principal)
     }
 
     /// Checks that the session may still read a topic. Returns nil if it may, and the refusal otherwise.

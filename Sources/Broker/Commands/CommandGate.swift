@@ -62,7 +62,7 @@ final class CommandGate {
         let channel = subscribe.channel
         if channel.waitsForTopic, action == .read { return true }
         for filter in subscribe.filters {
-            guard let name = filter.exact, context.topics.index(of: name) == nil else { continue }
+            guard let name = filter.exact, context.topics.indexWithoutCopying(of: name) == nil else { continue }
             guard !context.ledger.hasTopicChangeBacklog,
                 topicHandler.createOnFirstUse(
                     name, toDo: action, channel.topicDefaults, grant: channel, sessionIndex, &turn)

@@ -201,7 +201,8 @@ final class PresenceHandler {
 
     /// Returns the reason why a subscription with these options cannot be added; nil if it can.
     func refusal(of options: OccupancyOptions, for filter: TopicFilter, from address: AddressKey) -> Refusal? {
-        presence.refusal(of: options, for: filter, from: address)
+        // Most subscriptions are not counted, and calling `presence` would copy all its state.
+        options.contains(.counted) ? presence.refusal(of: options, for: filter, from: address) : nil
     }
 
     /// Updates subscriber counts and their observers after a subscription's options have changed.

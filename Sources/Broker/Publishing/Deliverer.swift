@@ -210,7 +210,7 @@ final class Deliverer: RecordDeliverer {
         guard !isBehind else { return }
         context.topics.deliveredThrough = max(context.topics.deliveredThrough, moment.sequence)
         for (name, heads) in zip(names, moment.heads) {
-            if let topic = context.topics.index(of: name) { raiseHeads(heads, topic) }
+            if let topic = context.topics.indexWithoutCopying(of: name) { raiseHeads(heads, topic) }
         }
     }
 

@@ -32,10 +32,10 @@ package struct PublishBatch {
         }
     }
 
-    /// Reserves memory for `count` publishes, up to a maximum of 32. The maximum avoids waste, because the batch may
+    /// Reserves memory for `count` publishes, up to a maximum of 128. The maximum avoids waste, because the batch may
     /// turn out to be much smaller than `count`.
     mutating func reserve(forUpTo count: Int) {
-        drafts.reserveCapacity(min(count, 32))
-        entries.reserveCapacity(min(count, 32))
+        drafts.reserveCapacity(min(count, 128))
+        entries.reserveCapacity(min(count, 128))
     }
 }

@@ -13,14 +13,22 @@ final class PublishValidator {
     }
 
     /// Returns the reason why a publish is refused; nil if it is accepted.
-    func check(_ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Refusal? {
+    ///
+    /// - Parameter known: the message's topic, if the caller has looked it up already.
+    func check(
+        _ publish: Command.Publish, to known: TopicIndex? = nil, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) -> Refusal? {
         if let refusal = authorizer.admitRequest(sessionIndex, at: turn.now) { return refusal }
         if let refusal = checkFormat(of: publish) { return refusal }
         let topic: TopicIndex
-        do throws(Refusal) {
-            topic = try topicHandler.findOrCreate(
-                publish.topic, toDo: .write, defaults: publish.createsTopic, sessionIndex, &turn)
-        } catch { return error }
+        if let known {
+            topic = known
+        } else {
+            do throws(Refusal) {
+                topic = try topicHandler.findOrCreate(
+                    publish.topic, toDo: .write, defaults: publish.createsTopic, sessionIndex, &turn)
+            } catch { return error }
+        }
         let definition = context.topics[topic].definition
         if let refusal = context.access.refusal(
             of: .write, on: publish.topic, definition, for: context.sessions[sessionIndex].principal)

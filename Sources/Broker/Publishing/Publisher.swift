@@ -32,42 +32,51 @@ final class Publisher {
         _ publish: Command.Publish, to known: TopicIndex?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
-        var refusal = validator.check(publish, sessionIndex, &turn)
-        var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
+        let refusal = validator.check(publish, to: known, sessionIndex, &turn)
         let definition = (known ?? context.topics.indexWithoutCopying(of: publish.topic)).map {
             context.topics[$0].definition
         }
-        if refusal == nil, let definition, definition.kind == .table {
+        var level = publish.acknowledgement
+        if publish.acceptsMemoryTopic, level.waits, definition?.durability == .memory { level = .accepted }
+        let entry = PublishBatch.Entry(
+            connection: context.sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
+            acknowledgement: level, refusal: refusal)
+        // `refusal == nil` would copy both operands.
+        guard case .none = refusal else { return batch.entries.append(entry) }
+        guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
+            return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
+        }
+        if level.waits { context.sessions[sessionIndex].deferReply() }
+        batch.drafts.append(draft(of: publish, to: definition, level, sessionIndex))
+        batch.entries.append(entry)
+    }
+
+    /// Stages a message that may need more work: a table row, a retained message, or the report of a schedule.
+    private func stageWithChecks(
+        _ publish: Command.Publish, to definition: TopicDefinition?, _ entry: PublishBatch.Entry,
+        _ sessionIndex: SessionIndex, _ batch: inout PublishBatch
+    ) {
+        var (publish, entry, row) = (publish, entry, RowDraft?.none)
+        if let definition, definition.kind == .table {
             do throws(Refusal) {
                 let (message, draft) = try validator.draftRow(
                     publish, definition, context.sessions[sessionIndex].principal)
-                (key, payload, row) = (message.key, message.payload, draft)
-            } catch { refusal = error }
+                (publish.key, publish.payload, row) = (message.key, message.payload, draft)
+            } catch {
+                entry.refusal = error
+                return batch.entries.append(entry)
+            }
         }
-        var level = publish.acknowledgement
-        if publish.acceptsMemoryTopic, level.waits, definition?.durability == .memory { level = .accepted }
-        var entry = PublishBatch.Entry(
-            connection: context.sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
-            acknowledgement: level, refusal: refusal)
-        guard refusal == nil else { return batch.entries.append(entry) }
-        var draft = Draft(
-            topic: publish.topic, event: publish.event, key: key,
-            publisher: publish.publisher ?? context.sessions[sessionIndex].principal.user,
-            source: publish.isFromDatabase ? Message.databaseSource : context.sessions[sessionIndex].name,
-            messageID: publish.messageID, timeToLive: publish.timeToLive, payload: payload,
-            needsOwnRecord: level == .replicated, isAwaited: level.waits, row: row,
-            metadata: MessageMetadata(
-                contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
-        draft.generation = definition?.generation
+        var draft = draft(of: publish, to: definition, entry.acknowledgement, row: row, sessionIndex)
         if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
-            draft.governingTopics = ScheduleReport.audience(of: payload)?.topics ?? []
+            draft.governingTopics = ScheduleReport.audience(of: draft.payload)?.topics ?? []
         }
-        let heldBytes = row == nil ? 0 : draft.size + reference.pendingBytes
+        let heldBytes = row == nil ? 0 : draft.size + entry.reference.pendingBytes
         let hasRoom = row == nil || rowDeletions.hasRoom(for: draft, heldBytes: heldBytes)
         entry.refusal = hasRoom ? retained.retain(draft) : .rateLimited
         guard entry.refusal == nil else { return batch.entries.append(entry) }
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
-        if waitsForRow || level.waits { context.sessions[sessionIndex].deferReply() }
+        if waitsForRow || entry.acknowledgement.waits { context.sessions[sessionIndex].deferReply() }
         if waitsForRow {
             entry.heldBytes = heldBytes
             context.sessions[sessionIndex].hold(bytes: entry.heldBytes)
@@ -77,6 +86,20 @@ final class Publisher {
             batch.drafts.append(draft)
             batch.entries.append(entry)
         }
+    }
+
+    private func draft(
+        of publish: Command.Publish, to definition: TopicDefinition?, _ level: Acknowledgement, row: RowDraft? = nil,
+        _ sessionIndex: SessionIndex
+    ) -> Draft {
+        Draft(
+            topic: publish.topic, generation: definition?.generation, event: publish.event, key: publish.key,
+            publisher: publish.publisher ?? context.sessions[sessionIndex].principal.user,
+            source: publish.isFromDatabase ? Message.databaseSource : context.sessions[sessionIndex].name,
+            messageID: publish.messageID, timeToLive: publish.timeToLive, payload: publish.payload,
+            needsOwnRecord: level == .replicated, isAwaited: level.waits, row: row,
+            metadata: MessageMetadata(
+                contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
     }
 
     /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent

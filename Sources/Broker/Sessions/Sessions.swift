@@ -49,6 +49,9 @@ package struct Sessions {
         _modify { yield &storage[Int(session.rawValue)]! }
     }
 
+    /// The principal of the session at this index; nil if the session was removed. The session itself is not copied.
+    func principal(ifOpen session: SessionIndex) -> Principal? { storage[Int(session.rawValue)]?.principal }
+
     /// The session at this index; nil if it was removed.
     subscript(ifOpen session: SessionIndex) -> Session? {
         _read { yield storage[Int(session.rawValue)] }
@@ -69,8 +72,8 @@ package struct Sessions {
     package mutating func insert(_ session: Session) -> SessionIndex {
         let sessionIndex = Int(session.connection.index)
         while storage.count <= sessionIndex {
-            // Grow by an eighth instead of doubling. With many clients, unused memory costs more than the extra copies.
-            if storage.count == storage.capacity { storage.reserveCapacity(storage.count + storage.count / 8 + 64) }
+            // Grow by a third instead of doubling. With many clients, unused memory costs more than the extra copies.
+            if storage.count == storage.capacity { storage.reserveCapacity(storage.count + storage.count / 3 + 64) }
             storage.append(nil)
         }
         precondition(

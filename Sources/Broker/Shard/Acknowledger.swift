@@ -19,7 +19,7 @@ package final class Acknowledger {
 
     /// Sends the reply to a write as soon as the write is as durable as the client requested.
     package func awaitDurability(
-        _ level: Acknowledgement, _ sequence: UInt64, _ content: PendingAcknowledgements.Content,
+        _ level: Acknowledgement, _ sequence: UInt64, _ content: consuming PendingAcknowledgements.Content,
         _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) {
         let entry = acknowledgements.append(content, level, of: sequence, connection, reference, &turn)

@@ -20,7 +20,6 @@ package struct PendingAcknowledgements {
         let content: Content
         /// When the reply was deferred.
         let startTime: MonotonicTime
-        let deadline: MonotonicTime
     }
 
     package enum Content {
@@ -50,13 +49,13 @@ package struct PendingAcknowledgements {
     /// - Returns: nil if the reply was queued. If the write has already reached `level`, returns the reply for the
     ///   caller to send now.
     package mutating func append(
-        _ content: Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
+        _ content: consuming Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn
     ) -> Entry? {
         precondition(level.waits, "only stored and replicated are waited for")
         let entry = Entry(
             sequence: sequence, connection: connection, reference: reference, content: content,
-            startTime: turn.now.monotonic, deadline: turn.now.monotonic + limit)
+            startTime: turn.now.monotonic)
         if sequence <= (level == .stored ? stored.through : replicated.through) { return entry }
         if level == .stored { stored.append(entry) } else { replicated.append(entry) }
         scheduleDeadline(&turn)
@@ -88,7 +87,8 @@ package struct PendingAcknowledgements {
     /// Removes and returns the replies whose timeout has expired.
     package mutating func removeExpired(_ turn: inout Turn) -> (stored: [Entry], replicated: [Entry]) {
         isDeadlineScheduled = false
-        let expired = (stored.expire(at: turn.now.monotonic), replicated.expire(at: turn.now.monotonic))
+        let now = turn.now.monotonic
+        let expired = (stored.expire(after: limit, at: now), replicated.expire(after: limit, at: now))
         scheduleDeadline(&turn)
         return expired
     }
@@ -97,7 +97,7 @@ package struct PendingAcknowledgements {
         let earliest = min(stored.earliest, replicated.earliest)
         guard !isDeadlineScheduled, earliest < .distantFuture else { return }
         isDeadlineScheduled = true
-        turn.schedule(.acknowledgements, at: earliest)
+        turn.schedule(.acknowledgements, at: earliest + limit)
     }
 
     /// The replies that wait for their records to reach one level of durability, such as `stored` or `replicated`. All
@@ -105,7 +105,9 @@ package struct PendingAcknowledgements {
     private struct Level {
         private(set) var through: UInt64
         private var entries = Deque<Entry>()
-        /// The earliest time at which an entry can expire. The first actual deadline may be later.
+        /// No entry has a higher sequence number.
+        private var highest: UInt64 = 0
+        /// No entry has been waiting since before this time. The oldest actual entry may be younger.
         private(set) var earliest = MonotonicTime.distantFuture
         /// The number of entries at which the next sweep is due.
         private var sweepCount = PendingAcknowledgements.minimumSweepCount
@@ -116,11 +118,15 @@ package struct PendingAcknowledgements {
 
         /// Inserts a reply, keeping the replies sorted by sequence number. The reply to a duplicate publish can land in
         /// the middle, because it uses the sequence number of the original message.
-        mutating func append(_ entry: Entry) {
+        mutating func append(_ entry: consuming Entry) {
+            earliest = min(earliest, entry.startTime)
+            guard entry.sequence < highest else {
+                highest = entry.sequence
+                return entries.append(entry)
+            }
             var index = entries.count
             while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }
             entries.insert(entry, at: index)
-            earliest = min(earliest, entry.deadline)
         }
 
         mutating func sweepIfDue(removing isAbandoned: (Entry) -> Bool) {
@@ -130,18 +136,22 @@ package struct PendingAcknowledgements {
         }
 
         mutating func advance(to sequence: UInt64) -> [Entry] {
-            through = max(through, sequence)
-            let reached = Array(entries.prefix { $0.sequence <= through })
-            entries.removeFirst(reached.count)
+            // This runs after every input, and usually nothing has changed.
+            guard sequence > through else { return [] }
+            through = sequence
+            let count = entries.firstIndex { $0.sequence > sequence } ?? entries.count
+            var reached: [Entry] = []
+            reached.reserveCapacity(count)
+            for _ in 0..<count { reached.append(entries.removeFirst()) }
             if entries.isEmpty { self = Level(through: through) }
             return reached
         }
 
-        mutating func expire(at now: MonotonicTime) -> [Entry] {
-            guard earliest <= now else { return [] }
-            let expired: [Entry] = entries.filter { $0.deadline <= now }
-            entries.removeAll { $0.deadline <= now }
-            earliest = entries.map(\.deadline).min() ?? .distantFuture
+        mutating func expire(after limit: Duration, at now: MonotonicTime) -> [Entry] {
+            guard earliest + limit <= now else { return [] }
+            let expired: [Entry] = entries.filter { $0.startTime + limit <= now }
+            entries.removeAll { $0.startTime + limit <= now }
+            earliest = entries.map(\.startTime).min() ?? .distantFuture
             return expired
         }
     }

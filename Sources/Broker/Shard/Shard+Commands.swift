@@ -33,16 +33,21 @@ extension Shard {
                 count += 1
                 continue
             }
-            // Fast path: a publish to a known topic needs no preparation, as long as there is no delivery backlog.
-            var known: TopicIndex?
             if case .publish(let publish) = request.command {
-                if !deliverer.isBehind { known = context.topics.indexWithoutCopying(of: publish.topic) }
+                if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
+                // Fast path: a publish to a known topic needs no preparation, as long as there is no delivery backlog.
+                if !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
+                    count += 1
+                    chargeRequest(of: connection, &turn)
+                    publisher.stage(publish, to: topic, request.reference, sessionIndex, &publishes, &turn)
+                    continue
+                }
             } else {
                 // Verifying a token can take a millisecond, so a second token waits for the next call.
                 if mayStopEarly, case .authenticate = request.command, exchange(&hasToken, with: true) { break }
                 publisher.sequence(&publishes, &turn)
             }
-            if known == nil, !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
+            if !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
                 if mayStopEarly { break }
                 publisher.sequence(&publishes, &turn)
                 for _ in 0..<request.command.replyCount { turn.refuse(.loopIsBehind, connection, request.reference) }
@@ -50,16 +55,19 @@ extension Shard {
                 continue
             }
             count += 1
-            if context.sessions.chargeRequest(of: connection, &turn) { context.counters[.holds] += 1 }
+            chargeRequest(of: connection, &turn)
             if case .publish(let publish) = request.command {
-                if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
-                publisher.stage(publish, to: known, request.reference, sessionIndex, &publishes, &turn)
+                publisher.stage(publish, to: nil, request.reference, sessionIndex, &publishes, &turn)
             } else {
                 perform(request, sessionIndex, &turn)
             }
         }
         publisher.sequence(&publishes, &turn)
         return count
+    }
+
+    private func chargeRequest(of connection: ConnectionID, _ turn: inout Turn) {
+        if context.sessions.chargeRequest(of: connection, &turn) { context.counters[.holds] += 1 }
     }
 
     /// Whether a command may create, change or delete a topic. Some topics are created on first use.

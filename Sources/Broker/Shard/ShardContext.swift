@@ -39,7 +39,9 @@ package final class ShardContext {
     package var sessions: Sessions
     package var topics: Topics
     var subscriptions: Subscriptions
-    var counters = ShardCounters()
+    /// Swift's exclusivity checks are off, because each message would need several. No access spans a call into another
+    /// part of the shard.
+    @exclusivity(unchecked) var counters = ShardCounters()
 
     private unowned var recordDeliverer: (any RecordDeliverer)?
     private unowned var announcementCounter: (any AnnouncementCounter)?

@@ -39,10 +39,10 @@ package struct Turn {
 
     // MARK: Effects
 
-    mutating func emit(_ effect: ShardEffect) { effects.append(effect) }
+    mutating func emit(_ effect: consuming ShardEffect) { effects.append(effect) }
 
     /// Sends the reply to a request, if the client asked for one.
-    mutating func answer(_ reply: Reply, _ connection: ConnectionID, _ reference: RequestReference) {
+    mutating func answer(_ reply: consuming Reply, _ connection: ConnectionID, _ reference: RequestReference) {
         if reference.wantsReply { effects.append(.reply(connection, reference, reply)) }
     }
 

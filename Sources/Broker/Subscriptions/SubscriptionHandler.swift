@@ -171,8 +171,8 @@ final class SubscriptionHandler {
     }
 
     private func mayBeInMemory(_ filter: TopicFilter) -> Bool {
-        guard let name = filter.exact else { return true }
-        return context.topics[name]?.definition.durability != .disk
+        guard let name = filter.exact, let topic = context.topics.indexWithoutCopying(of: name) else { return true }
+        return context.topics[topic].definition.durability != .disk
     }
 
     /// Runs a subscription's next setup step. Call it only when the subscription is not waiting for a confirmation.
@@ -222,7 +222,7 @@ final class SubscriptionHandler {
             !topicWork.isBusy(with: task.connection)
         else { return false }
         deliverer.deliverThroughHeads(of: [name], &turn)
-        guard let topic = context.topics.index(of: name),
+        guard let topic = context.topics.indexWithoutCopying(of: name),
             subscriptionLifecycle.activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) == nil
         else { return false }
         subscriptionLifecycle.activate(task, in: topic, sessionIndex, &turn)

@@ -59,10 +59,12 @@ package struct Topics {
     ///
     /// - Returns: the index of that record, or the end of the batch.
     mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int, through last: UInt64) -> Int {
+        var previous: (name: TopicName, topic: TopicIndex)?
         for next in start..<batch.count {
             let (sequence, record) = (batch[next].sequence, batch[next].record)
-            guard sequence > deliveredThrough, sequence <= last, let message = record.message,
-                let topic = index(of: message.topic),
+            guard sequence > deliveredThrough, sequence <= last, let message = record.message else { return next }
+            if previous?.name != message.topic { previous = index(of: message.topic).map { (message.topic, $0) } }
+            guard let topic = previous?.topic,
                 states[topic.rawValue]!.skipIfUnread(message, in: record.partition(of: message), sequence: sequence)
             else { return next }
             deliveredThrough = sequence
@@ -186,6 +188,13 @@ package struct Topics {
         guard bufferedBytes > settings.reads.totalRecentBytes else { return }
         for each in buffered { states[each.rawValue]?.dropRecent() }
         (buffered, bufferedBytes) = ([], 0)
+    }
+
+    /// Like ``readDefinition(of:)``; nil if the topic was removed. It is `mutating` for the same reason as
+    /// ``indexWithoutCopying(of:)``.
+    mutating func readDefinition(ifKnown topic: TopicIndex) -> TopicDefinition? {
+        guard let own = states[topic.rawValue]?.definition else { return nil }
+        return own.name.isSystem ? readDefinition(of: self[topic]) : own
     }
 
     /// Returns the topic definition that decides who may read a topic. Normally, this is the topic's own definition.
