@@ -21,7 +21,7 @@ package struct Credentials: Sendable, Equatable {
 }
 
 /// Authenticates requests. All endpoints of a node use the same rules.
-package struct Authentication: Sendable {
+package final class Authentication: Sendable {
     package let verifier: TokenVerifier
     /// Creates the tokens that users get when they log in; nil if the node has no secret to sign them with.
     package let minter: TokenMinter?

@@ -153,9 +153,8 @@ struct LogLoop: ~Copyable {
 
     /// Schedules the sync of written records: immediately if somebody waits for the sync, otherwise within `syncDelay`.
     private mutating func scheduleSync(of batch: [Sequenced]) {
-        let written = batch.lazy.filter { !$0.record.isOfMemory }
-        guard !written.isEmpty else { return }
-        if let last = written.last(where: { !$0.isSyncDeferred }) {
+        guard batch.contains(where: { !$0.record.isOfMemory }) else { return }
+        if let last = batch.last(where: { !$0.isSyncDeferred && !$0.record.isOfMemory }) {
             awaitedThrough = last.sequence
             syncAt = .zero
             return

@@ -227,22 +227,22 @@ package final class LogThread: Sendable {
     }
 }
 
-/// A command for the log thread.
+/// A command for the log thread. The large cases are `indirect`, so that appends stay small.
 enum LogCommand: Sendable {
     case append([Sequenced])
-    case skip(AbsentRange)
-    case read(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)
-    case survey(SurveyRead, @Sendable (SurveyPage?) -> Void)
+    indirect case skip(AbsentRange)
+    indirect case read(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)
+    indirect case survey(SurveyRead, @Sendable (SurveyPage?) -> Void)
     case statistics([TopicDefinition], @Sendable ([TopicStatistics]) -> Void)
-    case scan(JournalRead, @Sendable (Result<JournalChunk, StorageError>) -> Void)
-    case ring(RingRead, @Sendable (RingChunk) -> Void)
+    indirect case scan(JournalRead, @Sendable (Result<JournalChunk, StorageError>) -> Void)
+    indirect case ring(RingRead, @Sendable (RingChunk) -> Void)
     case beginBackup(@Sendable (Result<BackupListing, StorageError>) -> Void)
     case endBackup(@Sendable () -> Void)
     case enableRepairs
     case repair([Record])
-    case resolve(AbsentRange, RepairOutcome)
-    case synced(SyncTicket, StorageError?)
-    case compacted(CompactionOutcome)
-    case diskRead(DiskRead.Outcome)
+    indirect case resolve(AbsentRange, RepairOutcome)
+    indirect case synced(SyncTicket, StorageError?)
+    indirect case compacted(CompactionOutcome)
+    indirect case diskRead(DiskRead.Outcome)
     case close
 }

@@ -188,7 +188,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// If the request asks to discard the client's will, this method discards the will at once. Otherwise the client
     /// could reconnect while the request is still queued, and the node would publish the will.
     func append(
-        _ request: Request, of connection: ConnectionID,
+        _ request: consuming Request, of connection: ConnectionID,
         to requests: inout [(connection: ConnectionID, request: Request)]
     ) {
         if case .consumer(.close(_, keepsWill: false)) = request.command { loop.discardWill(of: connection) }
@@ -371,10 +371,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             if let session = branches?.remove(branch) { loop.closed(session) }
         case .send(let text):
             submit(&requests, mayPostpone: true)
-            writeReply(frame(opcode, text))
+            writeReply(opcode, text)
         case .sendBinary(let bytes):
             submit(&requests, mayPostpone: true)
-            writeReply(frame(.binary, bytes))
+            writeReply(.binary, bytes)
         case .close(1000, let reason):
             // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may have
             // to wait for their turn, so close the connection only after they have run.
@@ -491,9 +491,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if case .subscribed = reply { backlog?.stopKeepingReplies() }
         let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
         if let translator {
-            for answer in translator.encode(reply, to: reference) { writeReply(frame(opcode, answer)) }
+            for answer in translator.encode(reply, to: reference) { writeReply(opcode, answer) }
             if let connection, stage == .open {
-                submitDialectRequests(translator.requestsAfterReply().map { (connection, $0) })
+                let requests = translator.requestsAfterReply()
+                if !requests.isEmpty { submitDialectRequests(requests.map { (connection, $0) }) }
             }
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
@@ -518,6 +519,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     func frame(_ parts: EventParts, around body: SharedBody) -> [WireBytes] {
         body.buffers(head: parts.head, tail: parts.tail)
     }
+
+    /// Frames a message, and writes it as a reply.
+    func writeReply(_ opcode: Opcode, _ message: [UInt8]) { writeReply(frame(opcode, message)) }
 
     /// Writes a reply. If the client is congested, the bytes count towards `unreadReplyLimit`.
     func writeReply(_ bytes: WireBytes, frames: Int = 1) {

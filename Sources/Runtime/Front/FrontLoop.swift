@@ -22,7 +22,9 @@ package final class FrontLoop {
     /// Checks the passwords that clients send on their connections. Set before the first connection is accepted.
     var logins: LoginService?
     let port: FrontPort
-    var counters = FrontCounters()
+    /// Swift's exclusivity checks are off, because each message would need several. A function that receives the
+    /// counters as `inout` must not use this property.
+    @exclusivity(unchecked) var counters = FrontCounters()
     let encoder: MessageEncoder
     /// Watches the node's memory while this loop reads and writes; nil if the node has no memory limit.
     var bufferGuard: BufferGuard?

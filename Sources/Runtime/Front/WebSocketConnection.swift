@@ -57,6 +57,8 @@ final class WebSocketConnection: DuplexConnection {
         // pong may be further back in the buffer.
         unansweredPings = 0
         var events: [MessageEvent] = []
+        // This estimate assumes about 100 bytes for each request.
+        events.reserveCapacity(min(bytes.count / 100, 128))
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
                 bytes, pausingAfter: Self.bytesAtOnce, inputLimit: Self.bytesAtOnce, eventLimit: eventsAtOnce,
@@ -109,7 +111,7 @@ final class WebSocketConnection: DuplexConnection {
         guard connection != nil else { return }
         var (noOps, size) = (NoOpMessages(), 0)
         var requests: [(connection: ConnectionID, request: Request)] = []
-        requests.reserveCapacity(min(events.count, 32))
+        requests.reserveCapacity(min(events.count, 128))
         // Collect all pongs in one buffer. One read can contain thousands of pings, and a separate buffer for each pong
         // would need a lot of memory.
         var pongs: [UInt8] = []
@@ -194,6 +196,16 @@ final class WebSocketConnection: DuplexConnection {
 
     override func frame(_ opcode: Opcode, _ message: [UInt8]) -> WireBytes {
         loop.encoder.frame(opcode, message, window: window, counting: &loop.counters)
+    }
+
+    override func writeReply(_ opcode: Opcode, _ message: [UInt8]) {
+        // The header of a short frame has at most 4 bytes (RFC 6455 §5.2).
+        guard !loop.encoder.compresses(message, window: window), canExtendLastBuffer(by: message.count + 4) else {
+            return super.writeReply(opcode, message)
+        }
+        let count = extendLastBuffer { $0.writeFrame(opcode, message) }
+        // Extending the buffer may have sent it, and so have filled the socket.
+        if isCongested { countUnread(count) }
     }
 
     override func frame(_ parts: EventParts, around body: SharedBody) -> [WireBytes] {

@@ -106,7 +106,7 @@ package final class SharedLedger: Sendable {
         let (result, woken, hasMail) = state.withLock { state in
             var batch: [Sequenced] = []
             let result = body(&state.sequencer, &batch)
-            if let change = batch.last(where: { $0.transition != nil }) {
+            if let change = batch.last(where: \.changesTopic) {
                 mayHaveTopicChangeBacklog.store(true, ordering: .relaxed)
                 lastTopicChange.store(change.sequence, ordering: .releasing)
             }

@@ -82,17 +82,35 @@ package enum FrameEncoder {
         _ opcode: Opcode, isFinal: Bool = true, isCompressed: Bool = false, payloadCount: Int, mask: MaskingKey? = nil,
         into bytes: inout [UInt8]
     ) {
-        let maskBit: UInt8 = mask == nil ? 0 : 0x80
-        bytes.append((isFinal ? 0x80 : 0) | (isCompressed ? FrameHeader.compressionBit : 0) | opcode.rawValue)
-        switch payloadCount {
-        case ...125: bytes.append(maskBit | UInt8(payloadCount))
-        case ...0xFFFF:
-            bytes.append(maskBit | 126)
-            withUnsafeBytes(of: UInt16(payloadCount).bigEndian) { bytes.append(contentsOf: $0) }
-        default:
-            bytes.append(maskBit | 127)
-            withUnsafeBytes(of: UInt64(payloadCount).bigEndian) { bytes.append(contentsOf: $0) }
+        bytes.append(addingCapacity: longestHeader) { span in
+            span.withUnsafeMutableBufferPointer { room, count in
+                count = writeHeader(
+                    opcode, isFinal: isFinal, isCompressed: isCompressed, payloadCount: payloadCount,
+                    to: UnsafeMutableRawBufferPointer(room))
+                if mask != nil { room[1] |= 0x80 }
+            }
         }
         if let mask { bytes.append(contentsOf: mask.bytes) }
+    }
+
+    /// Writes the header of an unmasked frame, and returns its size. `room` must have at least
+    /// ``headerSize(payloadCount:)`` bytes.
+    package static func writeHeader(
+        _ opcode: Opcode, isFinal: Bool = true, isCompressed: Bool, payloadCount: Int,
+        to room: UnsafeMutableRawBufferPointer
+    ) -> Int {
+        let size = headerSize(payloadCount: payloadCount)
+        precondition(room.count >= size, "the buffer has room for the header")
+        room[0] = (isFinal ? 0x80 : 0) | (isCompressed ? FrameHeader.compressionBit : 0) | opcode.rawValue
+        switch size {
+        case 2: room[1] = UInt8(payloadCount)
+        case 4:
+            room[1] = 126
+            room.storeBytes(of: UInt16(payloadCount).bigEndian, toByteOffset: 2, as: UInt16.self)
+        default:
+            room[1] = 127
+            room.storeBytes(of: UInt64(payloadCount).bigEndian, toByteOffset: 2, as: UInt64.self)
+        }
+        return size
     }
 }

@@ -150,10 +150,15 @@ package struct MessageAssembler: ~Copyable {
         _ header: FrameHeader, _ bytes: UnsafeRawBufferPointer, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) {
         var isASCII = true
-        let payload = [UInt8](unsafeUninitializedCapacity: bytes.count) { buffer, count in
-            count = bytes.count
-            guard let source = bytes.baseAddress, let target = buffer.baseAddress, count > 0 else { return }
-            isASCII = header.mask.apply(from: source, to: UnsafeMutableRawPointer(target), count: count)
+        // `Array(unsafeUninitializedCapacity:)` would be slower: it looks up the class of the storage at run time.
+        var payload: [UInt8] = []
+        if let source = bytes.baseAddress, !bytes.isEmpty {
+            payload.append(addingCapacity: bytes.count) { span in
+                span.withUnsafeMutableBufferPointer { room, count in
+                    count = bytes.count
+                    isASCII = header.mask.apply(from: source, to: room.baseAddress!, count: count)
+                }
+            }
         }
         switch header.opcode {
         case .text:

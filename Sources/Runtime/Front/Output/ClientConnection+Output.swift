@@ -26,6 +26,25 @@ extension ClientConnection {
         sendOrScheduleQueue()
     }
 
+    /// Whether a frame with `count` bytes of payload can join the last queued buffer. That saves two allocations for
+    /// each reply to a client that has many requests in flight.
+    func canExtendLastBuffer(by count: Int) -> Bool {
+        guard stage == .open, let connection, backlog == nil, !isCongested, outbound.hasRoomInLastBuffer(for: count)
+        else { return false }
+        // The frames in a shared batch are older, so they would have to be queued first.
+        return loop.batches[awaitedBy: connection] == nil
+    }
+
+    /// Lets `write` append one uncompressed frame to the last queued buffer. Check ``canExtendLastBuffer(by:)`` first.
+    ///
+    /// - Returns: the size of the frame in bytes.
+    func extendLastBuffer(_ write: (inout ByteBuffer) -> Void) -> Int {
+        let size = outbound.extendLastBuffer(write)
+        count(size, 1)
+        sendOrScheduleQueue()
+        return size
+    }
+
     /// Writes one frame that consists of several buffers. Other connections get `sharedBytes` of its bytes too.
     func write(buffers: [WireBytes], sharedBytes: Int = 0) {
         guard stage == .open, let connection else { return }

@@ -14,8 +14,6 @@ struct FrameCompressor: ~Copyable {
     private let threshold: Int
     private var standard = Deflater(window: .standard)
     private var narrow = Deflater(window: .narrow)
-    /// The header of the last frame. The array is reused to save an allocation for each frame.
-    private var header: [UInt8] = []
 
     init(threshold: Int) {
         self.threshold = threshold
@@ -35,11 +33,14 @@ struct FrameCompressor: ~Copyable {
         return WireBytes(whole(opcode, compressed, isCompressed: true), uncompressedSize: size)
     }
 
+    /// Whether the compressor would try to compress this message for a client that uses compression.
+    func compresses(_ message: [UInt8]) -> Bool { message.count >= threshold && spentBytes < Self.bytesPerTick }
+
     /// Compresses a message. Returns nil if it must be sent uncompressed.
     mutating func compress(
         _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
     ) -> [UInt8]? {
-        guard let window, message.count >= threshold, spentBytes < Self.bytesPerTick else { return nil }
+        guard let window, compresses(message) else { return nil }
         spentBytes += message.count
         let compressed =
             switch window {
@@ -51,17 +52,23 @@ struct FrameCompressor: ~Copyable {
         return compressed.count < message.count ? compressed : nil
     }
 
-    /// Creates an unmasked WebSocket frame that holds all of `payload`, with the FIN bit set.
-    private mutating func whole(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool) -> ByteBuffer {
-        header.removeAll(keepingCapacity: true)
-        FrameEncoder.header(opcode, isCompressed: isCompressed, payloadCount: payload.count, into: &header)
-        let (start, size) = (header.count, header.count + payload.count)
+    private func whole(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool) -> ByteBuffer {
+        let size = FrameEncoder.headerSize(payloadCount: payload.count) + payload.count
         var frame = ByteBufferAllocator().buffer(capacity: size)
-        frame.writeWithUnsafeMutableBytes(minimumWritableBytes: size) { [header] room in
-            header.withUnsafeBytes { room.copyMemory(from: $0) }
+        frame.writeFrame(opcode, payload, isCompressed: isCompressed)
+        return frame
+    }
+}
+
+extension ByteBuffer {
+    /// Appends an unmasked WebSocket frame that holds all of `payload`, with the FIN bit set.
+    mutating func writeFrame(_ opcode: Opcode, _ payload: [UInt8], isCompressed: Bool = false) {
+        let size = FrameEncoder.headerSize(payloadCount: payload.count) + payload.count
+        writeWithUnsafeMutableBytes(minimumWritableBytes: size) { room in
+            let start = FrameEncoder.writeHeader(
+                opcode, isCompressed: isCompressed, payloadCount: payload.count, to: room)
             payload.withUnsafeBytes { UnsafeMutableRawBufferPointer(rebasing: room[start...]).copyMemory(from: $0) }
             return size
         }
-        return frame
     }
 }

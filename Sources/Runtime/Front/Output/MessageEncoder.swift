@@ -105,6 +105,11 @@ final class MessageEncoder {
         compressor.frame(opcode, message, window: window, counting: &counters)
     }
 
+    /// Whether ``frame(_:_:window:counting:)`` would try to compress this message.
+    func compresses(_ message: [UInt8], window: DeflateWindow?) -> Bool {
+        window != nil && compressor.compresses(message)
+    }
+
     /// Returns the body of a large event from the cache. On a cache miss, encodes and compresses the body, and caches
     /// it.
     func body(of parts: EventParts, window: DeflateWindow?, counting counters: inout FrontCounters) -> SharedBody {

@@ -43,6 +43,23 @@ struct Outbound {
     /// Whether frames go directly to the socket at present.
     var isDirect: Bool { descriptor != nil && unfinishedWrites == 0 }
 
+    /// Whether the last buffer stays short with `count` more bytes, and no queued bytes are shared with other
+    /// connections.
+    func hasRoomInLastBuffer(for count: Int) -> Bool {
+        !queue.isEmpty && unsharedBytes == queuedBytes && queue[queue.count - 1].readableBytes + count < Self.shortWrite
+    }
+
+    /// Lets `write` append to the last buffer. Returns the number of new bytes.
+    mutating func extendLastBuffer(_ write: (inout ByteBuffer) -> Void) -> Int {
+        let last = queue.count - 1
+        let before = queue[last].readableBytes
+        write(&queue[last])
+        let count = queue[last].readableBytes - before
+        queuedBytes += count
+        unsharedBytes += count
+        return count
+    }
+
     /// Removes bytes that the socket has accepted.
     mutating func drop(_ count: Int) {
         queuedBytes -= count

@@ -16,7 +16,9 @@ package final class SendRing {
     private let completions = UnsafeMutablePointer<UnsafeMutablePointer<io_uring_cqe>?>.allocate(capacity: capacity)
     /// The sockets for the next ``send(_:outcome:)``, each with the tag that the caller gave it. When io_uring has
     /// reported the outcome for a socket, its descriptor is set to -1.
-    private var queued: [(descriptor: CInt, tag: Int)] = []
+    ///
+    /// Swift's exclusivity checks are off, because each delivery would need several. No access spans a call.
+    @exclusivity(unchecked) private var queued: [(descriptor: CInt, tag: Int)] = []
     /// Whether io_uring is no longer in use. If true, each socket is written with a separate `send(2)`.
     private var isClosed = false
 

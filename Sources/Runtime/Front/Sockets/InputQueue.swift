@@ -26,7 +26,7 @@ package struct InputQueue<Connection> {
 
     package init() {}
 
-    package var isEmpty: Bool { classes.allSatisfy(\.waiting.isEmpty) }
+    package var isEmpty: Bool { classes.allSatisfy { $0.waiting.isEmpty } }
 
     package mutating func append(_ connection: Connection, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
