@@ -1,13 +1,11 @@
 #ifndef ROOST_CMALLOC_SHIM_H
 #define ROOST_CMALLOC_SHIM_H
 
-// Swift's Glibc module leaves out malloc_trim(3) and mallinfo2(3).
-#include <malloc.h>
+#include <jemalloc/jemalloc.h>
+#include <sys/prctl.h>
 
-// The bytes that malloc has handed out and that are not freed yet.
-static inline size_t roost_heap_in_use(void) {
-    struct mallinfo2 heap = mallinfo2();
-    return heap.uordblks + heap.hblkhd;
-}
+// Turns transparent huge pages off for this process and its children. Swift cannot call prctl(2), because it has a
+// variable number of arguments.
+static inline void roost_disable_huge_pages(void) { prctl(PR_SET_THP_DISABLE, 1, 0, 0, 0); }
 
 #endif

@@ -32,7 +32,7 @@ pytestmark = [
 def counting_node(folder, *flags, token=None):
     """Starts a node that counts its allocations. Yields the node, and a function that returns its `Counts`."""
     library, counter = folder / "count.so", folder / "count"
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, HERE / "count.c"], check=True)
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, HERE / "count.c", "-ljemalloc"], check=True)
     counter.write_bytes(bytes(16))
     cluster = Cluster(1, *flags, token=token)
     cluster[0].environment.update(LD_PRELOAD=str(library), ALLOCATION_COUNT=str(counter))

@@ -2,7 +2,7 @@
 # Debian packages. Source it after say.sh.
 
 # The packages that a build needs.
-readonly build_packages=(libnanomsg-dev libssl-dev libsqlite3-dev liburing-dev zlib1g-dev pkg-config)
+readonly build_packages=(libnanomsg-dev libssl-dev libsqlite3-dev liburing-dev libjemalloc-dev zlib1g-dev pkg-config)
 # The packages that the end-to-end tests need. Some tests use a real browser and React.
 readonly test_packages=(python3 python3-venv curl)
 readonly browser_packages=(chromium-headless-shell nodejs node-ws node-react node-react-dom node-typescript esbuild)

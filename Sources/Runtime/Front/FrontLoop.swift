@@ -104,7 +104,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
-        bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: MemoryGuard.heapInUse) }
+        bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: ProcessHeap.allocatedBytes) }
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger
         shard = Shard(

@@ -143,8 +143,6 @@ package final class ControlDriver: Sendable {
     /// Sets the host and processes the inputs that are queued already.
     package func start(_ host: any ControlPlaneHost) {
         loop.execute {
-            // Grow this thread's heap in advance, because the records from peers are allocated here.
-            reserveHeap()
             self.core.value.host = host
             self.drain()
         }

@@ -55,6 +55,7 @@ package enum Node {
         _ configuration: NodeConfiguration,
         reread: @escaping @Sendable () throws(ConfigurationError) -> NodeConfiguration
     ) async throws {
+        ProcessHeap.configure()
         LogOutput.install(configuration)
         let logger = Logger(label: "roost")
         let signals = await UnixSignalsSequence(trapping: .sigterm, .sigint, .sighup)

@@ -36,7 +36,7 @@ final class WorkerProcess {
             getenv(name).map { "\(name)=\(String(cString: $0))" }
         }
         let arguments = Self.cStrings(["roost", QueryWorker.argument])
-        let environment = Self.cStrings(variables + ["SWIFT_BACKTRACE=enable=no"])
+        let environment = Self.cStrings(variables + ["SWIFT_BACKTRACE=enable=no", ProcessHeap.workerVariable])
         defer { for text in arguments + environment { free(text) } }
         var id: pid_t = 0
         let code = roost_worker_spawn(&id, ends[1], arguments, environment)

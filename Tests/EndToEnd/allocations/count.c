@@ -1,21 +1,14 @@
 /* Counts the memory allocations of a process, and the bytes in use. It is loaded with LD_PRELOAD and replaces the
-   functions of the C library. The counts are in a shared file, named by ALLOCATION_COUNT, that tests read while the
+   allocator's functions. The counts are in a shared file, named by ALLOCATION_COUNT, that tests read while the
    process runs. */
 #define _GNU_SOURCE
 #include <fcntl.h>
-#include <malloc.h>
+#include <jemalloc/jemalloc.h>
 #include <stdatomic.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
-
-/* The original functions of glibc, which this library replaces. */
-extern void *__libc_malloc(size_t);
-extern void *__libc_calloc(size_t, size_t);
-extern void *__libc_realloc(void *, size_t);
-extern void *__libc_memalign(size_t, size_t);
-extern void __libc_free(void *);
 
 static struct counts {
   _Atomic long allocations;
@@ -39,19 +32,25 @@ static void *counted(void *block) {
   return block;
 }
 
-void *malloc(size_t size) { return counted(__libc_malloc(size)); }
+/* The replacements call jemalloc's own interface, which does not accept the size 0 or a null block. */
+static void *allocate(size_t size, int flags) { return counted(mallocx(size ? size : 1, flags)); }
 
-void *calloc(size_t number, size_t size) { return counted(__libc_calloc(number, size)); }
+void *malloc(size_t size) { return allocate(size, 0); }
+
+void *calloc(size_t number, size_t size) {
+  return __builtin_mul_overflow(number, size, &size) ? NULL : allocate(size, MALLOCX_ZERO);
+}
 
 void *realloc(void *block, size_t size) {
+  if (!block) return malloc(size);
   long before = malloc_usable_size(block);
-  void *resized = __libc_realloc(block, size);
-  /* If realloc fails, the old block stays in use. */
-  if (resized || size == 0) add_bytes(-before);
+  void *resized = rallocx(block, size ? size : 1, 0);
+  /* If rallocx fails, the old block stays in use. */
+  if (resized) add_bytes(-before);
   return counted(resized);
 }
 
-void *memalign(size_t alignment, size_t size) { return counted(__libc_memalign(alignment, size)); }
+void *memalign(size_t alignment, size_t size) { return allocate(size, MALLOCX_ALIGN(alignment)); }
 
 void *aligned_alloc(size_t alignment, size_t size) { return memalign(alignment, size); }
 
@@ -61,6 +60,7 @@ int posix_memalign(void **block, size_t alignment, size_t size) {
 }
 
 void free(void *block) {
+  if (!block) return;
   add_bytes(-(long)malloc_usable_size(block));
-  __libc_free(block);
+  dallocx(block, 0);
 }

@@ -1,4 +1,3 @@
-import CMalloc
 import Logging
 import Model
 
@@ -64,12 +63,9 @@ package struct MemoryGuard: Sendable {
     /// - Returns: the number of bytes still in use. Free memory that the allocator keeps is not counted, because the
     ///   node can reuse it.
     private static func trimHeap() -> Int {
-        malloc_trim(0)
-        return min(Int(clamping: ProcessUsage.memory), heapInUse())
+        ProcessHeap.releaseFreePages()
+        return min(Int(clamping: ProcessUsage.memory), ProcessHeap.allocatedBytes())
     }
-
-    /// The bytes that are allocated on the heap. Measuring them is slow.
-    static func heapInUse() -> Int { roost_heap_in_use() }
 }
 
 /// The work and the state of the ``MemoryGuard``'s thread.

@@ -1,0 +1,51 @@
+import CMalloc
+
+/// Configures and measures the memory allocator, jemalloc. See jemalloc(3) and Decisions/Allocator.md.
+package enum ProcessHeap {
+    /// How long the allocator keeps free pages for reuse, in milliseconds. Its default of 10 s would let a short burst
+    /// count against the node's memory limit for too long.
+    private static let decayTime = 500
+
+    /// The environment variable that configures the allocator of a query worker.
+    ///
+    /// With these options, freed memory is unmapped at once. A worker's limit (`RLIMIT_DATA`) counts all mapped memory,
+    /// including pages that the allocator has already returned to the system.
+    static let workerVariable = "MALLOC_CONF=narenas:1,retain:false,dirty_decay_ms:0"
+
+    /// Makes the allocator return free memory to the system soon, even while the node is idle. Call it once, when the
+    /// node starts.
+    package static func configure() {
+        // With huge pages, touching one byte can make 2 MiB resident.
+        roost_disable_huge_pages()
+        // The first setting applies only to arenas that do not exist yet.
+        write(decayTime, to: "arenas.dirty_decay_ms")
+        for arena in 0..<(read(UInt32.self, from: "arenas.narenas") ?? 0) {
+            write(decayTime, to: "arena.\(arena).dirty_decay_ms")
+        }
+        write(1, to: "max_background_threads")
+        write(true, to: "background_thread")
+    }
+
+    /// The bytes that are allocated and not freed yet. Measuring them is slow.
+    ///
+    /// Returns `Int.max` if jemalloc was built without statistics.
+    package static func allocatedBytes() -> Int {
+        // The allocator updates its statistics only when the epoch is written.
+        write(UInt64(1), to: "epoch")
+        return read(Int.self, from: "stats.allocated") ?? .max
+    }
+
+    /// Returns all free pages to the operating system now.
+    package static func releaseFreePages() { mallctl("arena.\(MALLCTL_ARENAS_ALL).purge", nil, nil, nil, 0) }
+
+    private static func read<Value: FixedWidthInteger & BitwiseCopyable>(_: Value.Type, from name: String) -> Value? {
+        var (value, size) = (Value.zero, MemoryLayout<Value>.size)
+        return mallctl(name, &value, &size, nil, 0) == 0 ? value : nil
+    }
+
+    /// Changes a setting. Errors are ignored, because the node also works with the allocator's defaults.
+    private static func write<Value: BitwiseCopyable>(_ value: Value, to name: String) {
+        var value = value
+        mallctl(name, nil, nil, &value, MemoryLayout<Value>.size)
+    }
+}
