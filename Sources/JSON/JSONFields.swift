@@ -7,22 +7,25 @@ package struct JSONFields: RandomAccessCollection, Sendable {
     package static var limit: Int { 16 }
 
     private let text: [UInt8]
-    // The range of each value in `text`; empty for a missing key. These are vectors because Swift 6.3 copies the whole
-    // struct for each access to an `InlineArray`.
-    private var starts = SIMD16<UInt32>.zero
-    private var ends = SIMD16<UInt32>.zero
+    // The range of each value in `text`. These are vectors because Swift 6.3 copies the whole struct for each access to
+    // an `InlineArray`.
+    private let starts: SIMD16<UInt32>
+    private let ends: SIMD16<UInt32>
+    /// One bit for each key, set if the object has the key.
+    private let found: UInt16
     package let endIndex: Int
 
     package var startIndex: Int { 0 }
 
     package subscript(index: Int) -> JSONView? {
         precondition(index >= 0 && index < endIndex, "index out of range")
+        guard found &>> index & 1 != 0 else { return nil }
         let (start, end) = (Int(starts[index]), Int(ends[index]))
-        return start < end ? JSONView(text: text, range: start..<end, kind: JSONView.Kind(firstByte: text[start])) : nil
+        return JSONView(text: text, range: start..<end, kind: JSONView.Kind(firstByte: text[start]))
     }
 
     /// Whether the object has any of the keys from `index` on.
-    package func hasValue(from index: Int) -> Bool { (index..<endIndex).contains { ends[$0] > 0 } }
+    package func hasValue(from index: Int) -> Bool { found >> index != 0 }
 
     /// Looks up `names` in `object`, which must be an object. Throws if one of the keys occurs twice.
     init(_ names: [StaticString], in object: JSONView) throws(JSONError) {
@@ -30,8 +33,8 @@ package struct JSONFields: RandomAccessCollection, Sendable {
         precondition(object.text.count <= UInt32.max, "messages are far smaller than 4 GiB")
         text = object.text
         endIndex = names.count
-        (starts, ends) = try object.walk { (walker) throws(JSONError) in
-            var (starts, ends) = (SIMD16<UInt32>.zero, SIMD16<UInt32>.zero)
+        (starts, ends, found) = try object.walk { (walker) throws(JSONError) in
+            var (starts, ends, found) = (SIMD16<UInt32>.zero, SIMD16<UInt32>.zero, UInt16.zero)
             walker.enter()
             while let member = walker.nextMember() {
                 let index: Int?
@@ -42,13 +45,14 @@ package struct JSONFields: RandomAccessCollection, Sendable {
                     index = Self.index(of: key, in: names)
                 }
                 guard let index else { continue }
-                guard ends[index] == 0 else {
+                guard found &>> index & 1 == 0 else {
                     throw .duplicateKey("\(names[index])", offset: member.key.lowerBound - 1)
                 }
+                found |= 1 &<< index
                 starts[index] = UInt32(member.value.range.lowerBound)
                 ends[index] = UInt32(member.value.range.upperBound)
             }
-            return (starts, ends)
+            return (starts, ends, found)
         }
     }
 
