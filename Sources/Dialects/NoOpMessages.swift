@@ -21,7 +21,7 @@ package struct NoOpMessages {
     /// is one no-op. An empty array also counts as one no-op.
     package mutating func note(_ requests: [Request]) {
         if requests.isEmpty { noteWithoutRequest() }
-        for request in requests { note(request) }
+        for index in requests.indices { note(requests[index].command) }
     }
 
     /// Counts the no-ops in one client message, such as pings, which give the broker no work. `steps` is the protocol
@@ -31,7 +31,7 @@ package struct NoOpMessages {
         for step in steps {
             switch step {
             case .request(let request), .requestOn(_, let request):
-                note(request)
+                note(request.command)
                 hasRequest = true
             case .logIn, .yield: hasRequest = true
             case .open, .end, .send, .sendBinary, .close, .wake, .setReading, .updateEncoding: break
@@ -52,8 +52,8 @@ package struct NoOpMessages {
     /// charge these messages, because they contain no request and so never reach it.
     package mutating func drainCharges() -> Int { exchange(&uncharged, with: 0) }
 
-    private mutating func note(_ request: Request) {
-        switch request.command {
+    private mutating func note(_ command: Command) {
+        switch command {
         case .ping, .refuse: count += 1
         default: break
         }

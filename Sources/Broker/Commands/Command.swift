@@ -20,7 +20,7 @@ package enum Command: Sendable {
     /// Counts the clients and subscribers of all nodes. Needs permission to monitor.
     case census
     /// Reads one row of a table.
-    case row(TopicName, key: String)
+    indirect case row(TopicName, key: String)
     /// Returns one page of retained messages, limited to those that the session may read. To get the next page, pass
     /// this page's ``RetainedPage/next`` as `after`.
     indirect case retained(TopicFilter, after: TopicName?)
@@ -187,20 +187,6 @@ package enum Command: Sendable {
         /// The creation time of the schedule that publishes this message; nil if the message is not from a schedule.
         /// The message is refused if, after that time, the topic was deleted and created again with a different owner.
         package var scheduledAt: HybridTime?
-
-        package init(
-            topic: TopicName, payload: [UInt8], event: String = "new-message", key: String? = nil,
-            messageID: String? = nil,
-            acknowledgement: Acknowledgement = .accepted, timeToLive: Duration? = nil
-        ) {
-            self.topic = topic
-            self.payload = payload
-            self.event = event
-            self.key = key
-            self.messageID = messageID
-            self.acknowledgement = acknowledgement
-            self.timeToLive = timeToLive
-        }
     }
 
     /// A request to one of a topic's responders.
@@ -333,4 +319,16 @@ package enum Acknowledgement: String, Sendable {
     case stored
     /// The message is synced to the disks of a majority of the replicas.
     case replicated
+}
+
+extension Command.Publish {
+    package init(
+        topic: TopicName, payload: [UInt8], event: String = "new-message", key: String? = nil, messageID: String? = nil,
+        acknowledgement: Acknowledgement = .accepted, timeToLive: Duration? = nil
+    ) {
+        // Call the memberwise initializer. If the properties are assigned one by one, Swift 6.3 copies the whole value.
+        self.init(
+            topic: topic, payload: payload, contentType: .json, event: event, key: key, messageID: messageID,
+            acknowledgement: acknowledgement, timeToLive: timeToLive)
+    }
 }

@@ -1,7 +1,9 @@
 import Model
 
 /// Why a client's request is refused. Each protocol translates it to its own format.
-package enum Refusal: Error, Equatable, Sendable {
+///
+/// The enum is `indirect`, so that the many values that can hold a refusal stay small and cheap to copy.
+package indirect enum Refusal: Error, Equatable, Sendable {
     case authenticationRequired
     /// The token or password is not valid. The text gives the reason and contains no secret.
     case authenticationFailed(String)

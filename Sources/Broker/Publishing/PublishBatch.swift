@@ -32,10 +32,13 @@ package struct PublishBatch {
         }
     }
 
-    /// Reserves memory for `count` publishes, up to a maximum of 128. The maximum avoids waste, because the batch may
-    /// turn out to be much smaller than `count`.
+    /// The maximum number of requests for which an array reserves memory in advance. It avoids waste, because a batch
+    /// may turn out to be much smaller than expected.
+    package static var reservationLimit: Int { 128 }
+
+    /// Reserves memory for `count` publishes, up to ``reservationLimit``.
     mutating func reserve(forUpTo count: Int) {
-        drafts.reserveCapacity(min(count, 128))
-        entries.reserveCapacity(min(count, 128))
+        drafts.reserveCapacity(min(count, Self.reservationLimit))
+        entries.reserveCapacity(min(count, Self.reservationLimit))
     }
 }

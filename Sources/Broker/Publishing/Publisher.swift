@@ -41,8 +41,8 @@ final class Publisher {
         let entry = PublishBatch.Entry(
             connection: context.sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
             acknowledgement: level, refusal: refusal)
-        // `refusal == nil` would copy both operands.
         guard case .none = refusal else { return batch.entries.append(entry) }
+        // Only a message with headers can be retained, and only a system topic can get the report of a schedule.
         guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
             return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
         }
@@ -52,6 +52,9 @@ final class Publisher {
     }
 
     /// Stages a message that may need more work: a table row, a retained message, or the report of a schedule.
+    ///
+    /// Other messages do not get here. A check that applies to all messages belongs in ``PublishValidator``.
+    @inline(never)
     private func stageWithChecks(
         _ publish: Command.Publish, to definition: TopicDefinition?, _ entry: PublishBatch.Entry,
         _ sessionIndex: SessionIndex, _ batch: inout PublishBatch
@@ -88,6 +91,7 @@ final class Publisher {
         }
     }
 
+    @inline(never)
     private func draft(
         of publish: Command.Publish, to definition: TopicDefinition?, _ level: Acknowledgement, row: RowDraft? = nil,
         _ sessionIndex: SessionIndex

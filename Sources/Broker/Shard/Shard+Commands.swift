@@ -33,13 +33,10 @@ extension Shard {
                 count += 1
                 continue
             }
-            if case .publish(let publish) = request.command {
+            if case .publish = request.command {
                 if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
-                // Fast path: a publish to a known topic needs no preparation, as long as there is no delivery backlog.
-                if !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
+                if stageIfReady(request, of: connection, sessionIndex, &publishes, &turn) {
                     count += 1
-                    chargeRequest(of: connection, &turn)
-                    publisher.stage(publish, to: topic, request.reference, sessionIndex, &publishes, &turn)
                     continue
                 }
             } else {
@@ -64,6 +61,23 @@ extension Shard {
         }
         publisher.sequence(&publishes, &turn)
         return count
+    }
+
+    /// Stages a publish that needs no preparation, because its topic is known and there is no delivery backlog. Returns
+    /// false, and does nothing, for any other request.
+    ///
+    /// If this method is inlined, the compiler copies the publish instead of borrowing it from the request.
+    @inline(never)
+    private func stageIfReady(
+        _ request: Request, of connection: ConnectionID, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch,
+        _ turn: inout Turn
+    ) -> Bool {
+        guard case .publish(let publish) = request.command, !deliverer.isBehind,
+            let topic = context.topics.indexWithoutCopying(of: publish.topic)
+        else { return false }
+        chargeRequest(of: connection, &turn)
+        publisher.stage(publish, to: topic, request.reference, sessionIndex, &batch, &turn)
+        return true
     }
 
     private func chargeRequest(of connection: ConnectionID, _ turn: inout Turn) {

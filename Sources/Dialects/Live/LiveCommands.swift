@@ -134,12 +134,16 @@ package enum LiveCommands {
             publish.acknowledgement = level
         }
         if fields.hasValue(from: 8) { try applyRareFields(fields, of: attributes, message, to: &publish) }
-        var commands = [Command.publish(publish)]
-        for topic in otherTopics {
-            publish.topic = topic
-            commands.append(.publish(publish))
+        return otherTopics.isEmpty ? [.publish(publish)] : copies(of: publish, alsoTo: otherTopics)
+    }
+
+    @inline(never)
+    private static func copies(of publish: Command.Publish, alsoTo otherTopics: [TopicName]) -> [Command] {
+        ([publish.topic] + otherTopics).map { topic in
+            var copy = publish
+            copy.topic = topic
+            return .publish(copy)
         }
-        return commands
     }
 
     /// Applies the attributes in ``publishKeys`` that most publishes do not have.

@@ -58,7 +58,7 @@ final class WebSocketConnection: DuplexConnection {
         unansweredPings = 0
         var events: [MessageEvent] = []
         // This estimate assumes about 100 bytes for each request.
-        events.reserveCapacity(min(bytes.count / 100, 128))
+        events.reserveCapacity(min(bytes.count / 100, PublishBatch.reservationLimit))
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
                 bytes, pausingAfter: Self.bytesAtOnce, inputLimit: Self.bytesAtOnce, eventLimit: eventsAtOnce,
@@ -111,7 +111,7 @@ final class WebSocketConnection: DuplexConnection {
         guard connection != nil else { return }
         var (noOps, size) = (NoOpMessages(), 0)
         var requests: [(connection: ConnectionID, request: Request)] = []
-        requests.reserveCapacity(min(events.count, 128))
+        requests.reserveCapacity(min(events.count, PublishBatch.reservationLimit))
         // Collect all pongs in one buffer. One read can contain thousands of pings, and a separate buffer for each pong
         // would need a lot of memory.
         var pongs: [UInt8] = []
