@@ -105,9 +105,9 @@ package struct PendingAcknowledgements {
     private struct Level {
         private(set) var through: UInt64
         private var entries = Deque<Entry>()
-        /// No entry has a higher sequence number.
+        /// An upper bound for the sequence numbers of the entries.
         private var highest: UInt64 = 0
-        /// No entry has been waiting since before this time. The oldest actual entry may be younger.
+        /// A lower bound for the start times of the entries.
         private(set) var earliest = MonotonicTime.distantFuture
         /// The number of entries at which the next sweep is due.
         private var sweepCount = PendingAcknowledgements.minimumSweepCount
@@ -152,6 +152,7 @@ package struct PendingAcknowledgements {
             let expired: [Entry] = entries.filter { $0.startTime + limit <= now }
             entries.removeAll { $0.startTime + limit <= now }
             earliest = entries.map(\.startTime).min() ?? .distantFuture
+            if entries.isEmpty { self = Level(through: through) }  // Releases the memory.
             return expired
         }
     }
