@@ -7,7 +7,7 @@ import Model
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]
-    /// Like ``lastTimes``, but the time of the origin in `current` may be outdated.
+    /// Like ``lastTimes``, but the origin in `current` may be missing, or its time may be outdated.
     private var storedTimes: [Origin: HybridTime] = [:]
     /// The origin of the last observed record, and its newest time. Records arrive in batches from one origin, so most
     /// of them need no dictionary lookup.
