@@ -17,8 +17,8 @@ extension Log {
             count += 1
         }
         var writer = BatchWriter(reservingCapacity: size, frames: count)
-        for sequenced in batch where !sequenced.record.isOfMemory {
-            writer.append(sequenced.record, sequence: sequenced.sequence)
+        for index in batch.indices where !batch[index].record.isOfMemory {
+            writer.append(batch[index].record, sequence: batch[index].sequence)
         }
         let wasDurable = durableThrough == appendedThrough
         if writer.isEmpty {
@@ -30,20 +30,8 @@ extension Log {
         let number = try write(&writer)
         let frames = writer.frames
         let base = segments[number].size
-        var index = 0
-        for sequenced in batch {
-            guard !sequenced.record.isOfMemory else {
-                keepInMemory(sequenced)
-                continue
-            }
-            let frame = frames[index]
-            index += 1
-            addToIndexes(
-                sequenced.record, sequence: sequenced.sequence, in: number, position: base + frame.position,
-                size: frame.size)
-            if let definition = sequenced.transition?.after { registry.share(definition) }
-            cache.append(sequenced, limit: settings.cacheBytes)
-        }
+        addToIndexes(batch, frames: frames, in: number, at: base)
+        cache.append(batch, limit: settings.cacheBytes)
         segments[number].mark(sequence: frames[0].sequence, position: base)
         segments[number].size = base + frames[frames.count - 1].position + frames[frames.count - 1].size
         appendedThrough = last.sequence
@@ -97,6 +85,54 @@ extension Log {
         }
         segments.append(firstSequence: sequence, size: SegmentFormat.headerSize)
         syncProgress.markDirectoryDirty()
+    }
+
+    /// Adds a batch to the indexes after it was written.
+    ///
+    /// - Parameters:
+    ///   - frames: one frame for each record that is not of a memory topic.
+    ///   - base: where the batch begins in the segment.
+    private mutating func addToIndexes(
+        _ batch: [Sequenced], frames: [BatchWriter.Frame], in number: UInt32, at base: Int
+    ) {
+        var (start, nextFrame) = (0, 0)
+        while start < batch.count {
+            guard !batch[start].record.isOfMemory else {
+                keepInMemory(batch[start])
+                start += 1
+                continue
+            }
+            let frame = frames[nextFrame]
+            addToIndexes(
+                batch[start].record, sequence: frame.sequence, in: number, position: base + frame.position,
+                size: frame.size)
+            if batch[start].changesTopic, let definition = batch[start].transition?.after { registry.share(definition) }
+            let count = batch.endOfBurst(from: start) - start
+            if count > 1 {
+                addToIndexes(
+                    restOfBurst: batch[start + 1..<start + count], frames: frames[nextFrame + 1..<nextFrame + count],
+                    in: number, at: base)
+            }
+            start += count
+            nextFrame += count
+        }
+    }
+
+    /// Adds the messages that follow the first one of a burst (see `endOfBurst(from:)`). They share their journal and
+    /// their topic, so one lookup serves all of them.
+    private mutating func addToIndexes(
+        restOfBurst burst: ArraySlice<Sequenced>, frames: ArraySlice<BatchWriter.Frame>, in number: UInt32, at base: Int
+    ) {
+        guard let last = burst.last, let message = last.record.message else { return }
+        segments[number].add(last.record, sequence: last.sequence, count: burst.count)
+        vector.advance(last.record.origin, last.record.slot, to: last.record.position)
+        epochs.observe(last.record.origin, at: last.record.time)
+        // The first message of the burst has created the topic's index, unless the topic was deleted.
+        let key = TopicGeneration(name: message.topic, generation: message.generation)
+        guard let topic = topics.position(of: key) else { return }
+        let bytes = topics[valueAt: topic].append(
+            restOfBurst: burst, of: last.record.partition(of: message), frames: frames, segment: number, at: base)
+        segments[number].liveBytes += bytes
     }
 
     /// Adds a record that is on disk to the indexes.

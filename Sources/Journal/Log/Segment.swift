@@ -46,9 +46,10 @@ package struct Segment: Sendable {
         marks.append((sequence, position))
     }
 
-    mutating func add(_ record: Record, sequence: UInt64) {
+    /// Counts records of one journal, of which `record` is the last. Add a journal's first record on its own.
+    mutating func add(_ record: Record, sequence: UInt64, count: Int = 1) {
         lastSequence = max(lastSequence, sequence)
-        recordCount += 1
+        recordCount += count
         if positions.advance(record.origin, record.slot, to: record.position) == 0 {
             firstPositions.advance(record.origin, record.slot, to: record.position)
         }

@@ -62,9 +62,9 @@ struct RecordCacheTests {
     mutating func limit() {
         var cache = RecordCache(after: 10)
         let records = [author.message(), author.message(), author.message()]
-        for record in records { cache.append(record, limit: 1 << 20) }
+        cache.append(records, limit: 1 << 20)
         #expect(cache.count == 3 && cache.floor == 10 && cache.record(at: 11)?.sequence == 11)
-        cache.append(author.message(), limit: 1)
+        cache.append([author.message()], limit: 1)
         #expect(cache.count == 1 && cache.floor == 13)
         #expect(cache.record(at: 13) == nil && cache[cache.firstIndex(from: 12)].sequence == 14)
     }

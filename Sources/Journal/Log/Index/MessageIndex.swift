@@ -93,7 +93,7 @@ package struct MessageIndex: Sendable {
                 message, of: sequenced.record, sequence: sequenced.sequence, segment: 0, position: 0,
                 size: message.size, holeAfter: nil)
         else { return (false, 0) }
-        extras.value.ring!.append(sequenced)
+        extras.value.ring!.append(sequenced.record, sequence: sequenced.sequence)
         var change = RecordBuffer.cost(of: sequenced.record)
         while count > messages || ring!.bytes > bytes, count > 1 {
             change -= dropFirstArrived(into: &dropped)
@@ -153,6 +153,29 @@ package struct MessageIndex: Sendable {
         guard partitions[number].append(entry, holeAfter: holeAfter) else { return false }
         count(entry, message, of: record, in: number)
         return true
+    }
+
+    /// Adds messages of one partition that have no id, no time to live and no row. Returns the size on disk of those
+    /// that were not in the index yet.
+    ///
+    /// - Parameter base: the position in the segment from which the positions of `frames` count.
+    mutating func append(
+        restOfBurst burst: ArraySlice<Sequenced>, of partition: Partition, frames: ArraySlice<BatchWriter.Frame>,
+        segment: UInt32, at base: Int
+    ) -> Int {
+        let number = number(of: partition)
+        var added = 0
+        for (index, frame) in zip(burst.indices, frames) {
+            // A variable for the record would cost atomic operations on memory that other threads use.
+            let entry = Entry(
+                burst[index].record.message!, of: burst[index].record, sequence: frame.sequence, segment: segment,
+                position: base + frame.position, size: frame.size)
+            guard partitions[number].append(entry, holeAfter: nil) else { continue }
+            count += 1
+            bytes += UInt64(entry.payloadSize)
+            added += frame.size
+        }
+        return added
     }
 
     /// Adds repaired messages to the index. They must belong to one partition and be sorted by offset. Returns the

@@ -25,9 +25,24 @@ struct RecordBuffer: Sendable {
 
     static func cost(of record: Record) -> Int { overhead + record.payloadCount }
 
-    mutating func append(_ record: Sequenced) {
-        storage.append((record.sequence, record.record))
-        bytes += Self.cost(of: record.record)
+    mutating func append(_ record: Record, sequence: UInt64) {
+        bytes += Self.cost(of: record)
+        storage.append((sequence, record))
+    }
+
+    /// Removes the oldest records while the buffer is larger than `limit` bytes, but keeps at least one. Returns the
+    /// sequence number of the last removed record; nil if there is none.
+    mutating func trim(to limit: Int) -> UInt64? {
+        var excess = 0
+        while bytes > limit, excess < storage.count - 1 {
+            bytes -= Self.cost(of: storage[excess].record)
+            excess += 1
+        }
+        guard excess > 0 else { return nil }
+        let last = storage[excess - 1].sequence
+        storage.removeFirst(excess)
+        peak.shrinkIfSparse(&storage, keeping: 4)
+        return last
     }
 
     /// Removes the oldest record. Returns its sequence number and the number of bytes freed.

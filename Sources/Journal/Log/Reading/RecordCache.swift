@@ -15,11 +15,13 @@ package struct RecordCache: Sendable {
 
     package subscript(index: Int) -> Sequenced { records[index] }
 
-    /// Adds the newest record. Then drops the oldest ones while the cache is larger than `limit` bytes, but keeps at
-    /// least one.
-    package mutating func append(_ record: Sequenced, limit: Int) {
-        records.append(record)
-        while records.bytes > limit, records.count > 1 { floor = records.removeFirst().sequence }
+    /// Adds the newest records, except those of memory topics. Drops the oldest ones while the cache is larger than
+    /// `limit` bytes, but keeps at least one.
+    package mutating func append(_ batch: [Sequenced], limit: Int) {
+        for index in batch.indices where !batch[index].record.isOfMemory {
+            records.append(batch[index].record, sequence: batch[index].sequence)
+        }
+        if let dropped = records.trim(to: limit) { floor = dropped }
     }
 
     /// The index of the first record whose local sequence number is at least `sequence`.

@@ -1,0 +1,24 @@
+extension [Sequenced] {
+    /// Returns the index after the last record of the burst that begins at `start`.
+    ///
+    /// A *burst* is a series of consecutive messages of one partition, such as a busy publisher causes. Its positions,
+    /// offsets and times ascend, so the last message can stand for all others. No message after the first has an id, a
+    /// time to live or a row. A record that no such message follows is a burst of its own.
+    package func endOfBurst(from start: Int) -> Int {
+        var end = start + 1
+        while end < count, self[end].record.continuesBurst(of: self[end - 1].record) { end += 1 }
+        return end
+    }
+}
+
+extension Record {
+    @inline(__always)
+    fileprivate func continuesBurst(of previous: Record) -> Bool {
+        guard slot == previous.slot, origin == previous.origin, seen == previous.seen, time >= previous.time,
+            previous.position == 0 ? position == 0 : position > previous.position,
+            let message, let earlier = previous.message
+        else { return false }
+        return message.offset > earlier.offset && message.generation == earlier.generation && message.messageID == nil
+            && message.expiry == nil && message.row == nil && message.topic == earlier.topic
+    }
+}
