@@ -60,14 +60,23 @@ package struct Topics {
     /// - Returns: the index of that record, or the end of the batch.
     mutating func skipUnreadMessages(in batch: [Sequenced], from start: Int, through last: UInt64) -> Int {
         var previous: (name: TopicName, topic: TopicIndex)?
-        for next in start..<batch.count {
+        var next = start
+        while next < batch.count {
             let (sequence, record) = (batch[next].sequence, batch[next].record)
             guard sequence > deliveredThrough, sequence <= last, let message = record.message else { return next }
             if previous?.name != message.topic { previous = index(of: message.topic).map { (message.topic, $0) } }
             guard let topic = previous?.topic,
                 states[topic.rawValue]!.skipIfUnread(message, in: record.partition(of: message), sequence: sequence)
             else { return next }
-            deliveredThrough = sequence
+            // If the first message of a burst has no reader, the others have none either. Note only the last one.
+            var newest = batch.endOfBurst(from: next) - 1
+            while batch[newest].sequence > last { newest -= 1 }
+            if newest > next, let message = batch[newest].record.message {
+                _ = states[topic.rawValue]!.skipIfUnread(
+                    message, in: record.partition(of: message), sequence: batch[newest].sequence)
+            }
+            deliveredThrough = batch[newest].sequence
+            next = newest + 1
         }
         return batch.count
     }
