@@ -101,11 +101,22 @@ package struct ByteReader {
         let (start, count) = (position - bytes.startIndex, text.utf8.count)
         guard count < 0x80, count < remaining else { return false }
         let isSame = bytes.withUnsafeBufferPointer { bytes in
-            bytes[start] == count
-                && text.withUTF8 { text in text.indices.allSatisfy { text[$0] == bytes[start + 1 + $0] } }
+            let next = UnsafeRawBufferPointer(UnsafeBufferPointer(rebasing: bytes[start + 1..<start + 1 + count]))
+            return bytes[start] == count && text.withUTF8 { Self.areEqual(UnsafeRawBufferPointer($0), next) }
         }
         if isSame { position += 1 + count }
         return isSame
+    }
+
+    /// Compares two buffers of the same size, eight bytes at a time.
+    private static func areEqual(_ left: UnsafeRawBufferPointer, _ right: UnsafeRawBufferPointer) -> Bool {
+        guard left.count >= 8 else { return left.elementsEqual(right) }
+        func isSameWord(at offset: Int) -> Bool {
+            left.loadUnaligned(fromByteOffset: offset, as: UInt64.self)
+                == right.loadUnaligned(fromByteOffset: offset, as: UInt64.self)
+        }
+        // The last word may overlap the one before it.
+        return (0..<left.count / 8).allSatisfy { isSameWord(at: 8 * $0) } && isSameWord(at: left.count - 8)
     }
 
     package mutating func lengthPrefixed() throws(FormatError) -> ArraySlice<UInt8> {
