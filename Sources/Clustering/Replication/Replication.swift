@@ -128,7 +128,9 @@ package struct Replication {
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
         let (end, presenceVersion) = (tail.end, presence.version)
-        for entry in batch {
+        // A peer's message needs none of these steps. Skip it without copying it, which would retain the record.
+        for index in batch.indices where batch[index].record.origin == own || batch[index].mayChangeRegistry {
+            let entry = batch[index]
             if let transition = entry.transition { publishedTopics.apply(transition) }
             if entry.record.slot == .system {
                 let shifts = presence.registryChanged(by: entry, topics: turn.ledger.topicEntry)
@@ -412,6 +414,10 @@ package struct Replication {
         // Search the indices, because `firstIndex(where:)` would copy every element of `lanes`.
         lanes.indices.first { lanes[$0].peer == peer }
     }
+}
+
+extension Sequenced {
+    fileprivate var mayChangeRegistry: Bool { record.slot == .system || changesTopic }
 }
 
 /// The state of a lane (the replication connection to one peer), for operators.

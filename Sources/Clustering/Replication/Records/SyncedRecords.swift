@@ -8,7 +8,7 @@ package struct SyncedRecords {
     package private(set) var vector: VersionVector
     /// The last synced local sequence number.
     package private(set) var through: UInt64
-    private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
+    private var unsynced = Deque<Entry>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
     /// Ranges of records that no longer exist, and so will never arrive. `vector` advances past such a range once the
@@ -17,6 +17,23 @@ package struct SyncedRecords {
     /// When the disk last made progress. Used to detect a stalled disk. Also reset when records arrive at an idle disk,
     /// so that idle time does not count as a stall.
     private var lastSync = MonotonicTime.zero
+
+    /// A record that waits to be synced.
+    private struct Entry {
+        let sequence: UInt64
+        let origin: Origin
+        let slot: Slot
+        let position: UInt64
+        let bytes: Int
+
+        init(_ item: Sequenced) {
+            sequence = item.sequence
+            origin = item.record.origin
+            slot = item.record.slot
+            position = item.record.position
+            bytes = RecordTail.cost(of: item.record)
+        }
+    }
 
     /// Initializes the state from the contents of the log at startup.
     package init(_ vector: VersionVector, through sequence: UInt64) {
@@ -27,11 +44,10 @@ package struct SyncedRecords {
     /// Adds records that have received their local sequence numbers and now wait to be synced.
     package mutating func append(_ batch: [Sequenced], at now: MonotonicTime) {
         if unsynced.isEmpty { lastSync = now }
-        for entry in batch {
-            let record = entry.record
-            let bytes = RecordTail.cost(of: record)
-            unsynced.append((entry.sequence, record.origin, record.slot, record.position, bytes))
-            unsyncedBytes += bytes
+        for index in batch.indices {
+            let entry = Entry(batch[index])
+            unsynced.append(entry)
+            unsyncedBytes += entry.bytes
         }
     }
 
