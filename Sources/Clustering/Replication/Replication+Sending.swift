@@ -59,7 +59,7 @@ extension Replication {
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
             var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
-            lanes[index].fill(&body, from: tail)
+            lanes[index].fill(&body, from: tail, encoded: &encodedRecords)
             for size in body.refused { turn.effects.append(.oversized(lanes[index].peer, bytes: size)) }
             guard !body.isEmpty else { break }
             let frame = lanes[index].enqueue(body, at: turn.now)

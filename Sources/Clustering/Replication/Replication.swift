@@ -12,6 +12,7 @@ package struct Replication {
     var syncedRecords: SyncedRecords
     /// The newest records that this node has written.
     private(set) var tail: RecordTail
+    var encodedRecords = EncodedRecords()
     private(set) var publishedTopics = PublishedTopics()
     var pulls = RecordPulls()
     var repairs = RepairRequests()

@@ -189,7 +189,7 @@ struct Lane {
     /// 2. messages for the peer's event loops
     /// 3. data that was read from the log or a ring buffer
     /// 4. this node's newest records
-    mutating func fill(_ body: inout FrameBody, from tail: RecordTail) {
+    mutating func fill(_ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords) {
         var taken = 0
         for item in control {
             guard !body.isFull else { break }
@@ -206,7 +206,9 @@ struct Lane {
             peerMessages.fill(&body)
             isFilledByPeerMessages = body.isFull
         }
-        if push.fill(&body, from: tail, interest: &interest) { window.passedOver(through: push.through) }
+        if push.fill(&body, from: tail, encoded: &encoded, interest: &interest) {
+            window.passedOver(through: push.through)
+        }
         if recordsGoFirst, control.isEmpty { peerMessages.fill(&body) }
     }
 

@@ -92,7 +92,9 @@ package struct RecordPush {
     ///
     /// - Returns: true if the frame is empty because there is nothing left to send. In that case, every record up to
     ///   ``through`` was sent earlier, or was skipped because the peer does not need it.
-    package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
+    package mutating func fill(
+        _ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords, interest: inout PeerInterest
+    ) -> Bool {
         while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
                 isOutdated = true
@@ -106,11 +108,11 @@ package struct RecordPush {
         // The batch's last item is now in a frame, so mark the batch as sent. A batch can span several frames. If it
         // were marked earlier, the peer's acknowledgement of the first frame would count for the whole batch.
         through = max(through, preparedThrough)
-        return fillFromMemory(&body, from: tail, interest: &interest)
+        return fillFromMemory(&body, from: tail, encoded: &encoded, interest: &interest)
     }
 
     private mutating func fillFromMemory(
-        _ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest
+        _ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords, interest: inout PeerInterest
     ) -> Bool {
         guard case .tail(var position) = source else { return false }
         guard position >= tail.base else {
@@ -140,7 +142,7 @@ package struct RecordPush {
                 guard entry.record.position > after[slot] else { continue }
                 after[slot] = entry.record.position
             }
-            body.append(.record(entry.record))
+            encoded.append(recordAt: position - 1, of: tail, to: &body)
             if !entry.isSyncDeferred { mayDeferSync = false }
         }
         if mayDeferSync, !body.isEmpty, !body.isFull { body.append(.deferSync) }

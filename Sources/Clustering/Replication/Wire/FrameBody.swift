@@ -41,6 +41,13 @@ package struct FrameBody {
         returnable.append(SentEnvelope(range: start..<writer.bytes.count, envelope: envelope))
     }
 
+    /// Appends an item that another frame with the same version and size limit has accepted.
+    mutating func append(encoded item: ArraySlice<UInt8>) {
+        precondition(!isFull, "the frame body is already full")
+        if isEmpty { writer = ByteWriter(reservingCapacity: 512) }
+        writer.raw(item)
+    }
+
     /// Appends an item. If the item is too large for any frame, adds its size to ``refused`` instead.
     ///
     /// If the refused item is a record with a position in a journal, the frame reports it as absent. The peer then
