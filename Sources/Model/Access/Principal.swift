@@ -1,31 +1,59 @@
 /// The identity and rights that a session has, from its token or password.
+///
+/// A principal is a single reference, because it is copied for every permission check. All anonymous sessions share the
+/// same storage.
 package struct Principal: Equatable, Sendable {
-    /// The user's name; empty for an anonymous user.
-    package let user: String
-    package let groups: [String]
-    /// The names of roles from the configuration.
-    package let roles: [String]
-    /// The token's `topics` claim; nil if the token has none. The claim can only restrict what the roles allow.
-    package let narrowing: TopicNarrowing?
-    /// When the token expires; nil for never.
-    package var expiry: WallTime?
-    /// Extra rights on individual topics, for example from a signed subscription. These rights apply even if the user's
-    /// roles or the token's `topics` claim would not allow the action. The topic's own permissions must still allow it.
-    package var grants: [TopicName: TopicRights] = [:]
-    /// Extra rights for the clients of a protocol that has its own access rules, such as Centrifugo. A client can use
-    /// such a right on a stream only if the stream's permissions give that right to guests. These rights never apply to
-    /// system topics, to tables, or to requests that are sent to responders.
-    package var delegatedRights: TopicRights = []
+    private struct Fields: Equatable {
+        let user: String
+        let groups: [String]
+        let roles: [String]
+        let narrowing: TopicNarrowing?
+        var grants: [TopicName: TopicRights] = [:]
+        var expiry: WallTime?
+        var delegatedRights: TopicRights = []
+    }
+
+    private var fields: Boxed<Fields>
 
     package init(
         user: String, groups: [String] = [], roles: [String], narrowing: TopicNarrowing? = nil, expiry: WallTime? = nil
     ) {
-        self.user = user
-        self.groups = groups
-        self.roles = roles
-        self.narrowing = narrowing
-        self.expiry = expiry
+        fields = Boxed(Fields(user: user, groups: groups, roles: roles, narrowing: narrowing, expiry: expiry))
     }
+
+    /// The user's name; empty for an anonymous user.
+    package var user: String { fields.value.user }
+
+    package var groups: [String] { fields.value.groups }
+
+    /// The names of roles from the configuration.
+    package var roles: [String] { fields.value.roles }
+
+    /// The token's `topics` claim; nil if the token has none. The claim can only restrict what the roles allow.
+    package var narrowing: TopicNarrowing? { fields.value.narrowing }
+
+    /// When the token expires; nil for never.
+    package var expiry: WallTime? {
+        get { fields.value.expiry }
+        set { fields.value.expiry = newValue }
+    }
+
+    /// Extra rights on individual topics, for example from a signed subscription. These rights apply even if the user's
+    /// roles or the token's `topics` claim would not allow the action. The topic's own permissions must still allow it.
+    package var grants: [TopicName: TopicRights] {
+        get { fields.value.grants }
+        _modify { yield &fields.value.grants }
+    }
+
+    /// Extra rights for the clients of a protocol that has its own access rules, such as Centrifugo. A client can use
+    /// such a right on a stream only if the stream's permissions give that right to guests. These rights never apply to
+    /// system topics, to tables, or to requests that are sent to responders.
+    package var delegatedRights: TopicRights {
+        get { fields.value.delegatedRights }
+        set { fields.value.delegatedRights = newValue }
+    }
+
+    package static func == (left: Principal, right: Principal) -> Bool { left.fields.value == right.fields.value }
 
     package var isAnonymous: Bool { user.isEmpty }
 
