@@ -25,7 +25,25 @@ package struct SessionName: Equatable, Sendable {
         self.init(prefix: bytes.reduce(0) { $0 << 8 | UInt64($1) }, number: number)
     }
 
-    package var text: String { Self.text(ofPrefix: prefix) + String(number, radix: 36) }
+    package var text: String { Self.text(of: number, after: Self.text(ofPrefix: prefix)) }
+
+    /// Returns the text of a session id. `start` is the result of ``text(ofPrefix:)``.
+    ///
+    /// This is several times faster than appending `String(number, radix: 36)`, which is not specialized.
+    package static func text(of number: UInt64, after start: String) -> String {
+        var (count, rest) = (start.utf8.count + 1, number / 36)
+        while rest > 0 { (count, rest) = (count + 1, rest / 36) }
+        return String(unsafeUninitializedCapacity: count) { text in
+            let firstDigit = text.initialize(fromContentsOf: start.utf8)
+            var rest = number
+            for index in (firstDigit..<count).reversed() {
+                let digit = UInt8(rest % 36)
+                text[index] = digit < 10 ? UInt8(ascii: "0") + digit : UInt8(ascii: "a") + digit - 10
+                rest /= 36
+            }
+            return count
+        }
+    }
 
     /// Returns the text that a session id starts with. This is `prefix` in base64url, followed by a dot.
     package static func text(ofPrefix prefix: UInt64) -> String {

@@ -53,7 +53,7 @@ struct SessionTable {
     /// Generates the public name of a new session. Clients see this name. See ``SessionName``.
     mutating func nextName() -> String {
         nameCount += 1
-        return namePrefix + String(nameCount, radix: 36)
+        return SessionName.text(of: nameCount, after: namePrefix)
     }
 
     /// The owner of a session; nil if the session has closed.
