@@ -85,14 +85,17 @@ package struct ClientHandshake: Sendable {
             throw .responseInvalid(error)
         }
         guard let lines = parsed else { return nil }
-        let words = lines.start.split(separator: " ", maxSplits: 2, omittingEmptySubsequences: false)
+        let start = String(decoding: bytes[..<lines.startLength], as: UTF8.self)
+        let words = start.split(separator: " ", maxSplits: 2, omittingEmptySubsequences: false)
         guard words.count >= 2, words[0] == "HTTP/1.1", words[1].utf8.count == 3, let status = Int(words[1]) else {
             throw .responseInvalid(.startLineInvalid)
         }
         guard status == 101 else { throw .refused(status: status) }
         let fields = lines.fields
+        var expected: [UInt8] = []
+        HandshakeKey.appendAccept(for: ArraySlice(key.utf8), to: &expected)
         guard fields.list("Upgrade", contains: "websocket"), fields.list("Connection", contains: "Upgrade"),
-            fields.all("Sec-WebSocket-Accept") == [HandshakeKey.accept(key)]
+            fields.onlyBytes("Sec-WebSocket-Accept")?.elementsEqual(expected) == true
         else { throw .acceptWrong }
         let subprotocol = fields["Sec-WebSocket-Protocol"]
         if let subprotocol, !subprotocols.contains(subprotocol) { throw .notOffered(subprotocol) }

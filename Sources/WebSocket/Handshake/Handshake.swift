@@ -20,7 +20,7 @@ package enum Handshake {
         _ head: RequestHead, subprotocols: [String] = [], compresses: Bool = false
     ) -> Result<Acceptance, HandshakeRefusal> {
         if let refusal = refusal(of: head) { return .failure(refusal) }
-        guard let key = head.fields.only("Sec-WebSocket-Key"), HandshakeKey.isValid(key) else {
+        guard let key = head.fields.onlyBytes("Sec-WebSocket-Key"), HandshakeKey.isValid(key) else {
             return .failure(.keyInvalid)
         }
         guard !head.announcesBody else { return .failure(.bodyUnexpected) }
@@ -35,24 +35,25 @@ package enum Handshake {
         var response: [UInt8] = []
         response.reserveCapacity(256)
         response += responseStart
-        response += HandshakeKey.accept(key).utf8
+        HandshakeKey.appendAccept(for: key, to: &response)
         if let agreed { response += "\r\nSec-WebSocket-Protocol: \(agreed)".utf8 }
         if let deflate { response += "\r\nSec-WebSocket-Extensions: \(deflate.response)".utf8 }
-        response += "\r\n\r\n".utf8
+        response += responseEnd
         return .success(Acceptance(response: response, subprotocol: agreed, deflate: deflate))
     }
 
     private static let responseStart = Array(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ".utf8)
+    private static let responseEnd = Array("\r\n\r\n".utf8)
 
     private static func refusal(of head: RequestHead) -> HandshakeRefusal? {
         let fields = head.fields
         guard head.method == "GET" else { return .methodNotGet }
         guard head.version == "HTTP/1.1" else { return .versionTooOld }
-        guard fields.count(of: "Host") == 1 else { return .hostMissing }
+        guard fields.containsOne("Host") else { return .hostMissing }
         guard head.asksForWebSocket else { return .upgradeMissing }
         guard fields.list("Connection", contains: "Upgrade") else { return .connectionMissing }
-        guard fields.only("Sec-WebSocket-Version") == "13" else { return .protocolVersionUnsupported }
+        guard fields.containsOne("Sec-WebSocket-Version", equalTo: "13") else { return .protocolVersionUnsupported }
         return nil
     }
 }

@@ -1,7 +1,7 @@
 /// The first line and the headers of an HTTP/1 message (RFC 9112 §2).
 struct HeadLines {
-    /// The request line or status line.
-    let start: String
+    /// The length in bytes of the request line or status line, without its CRLF. The line is printable ASCII.
+    let startLength: Int
     /// The headers.
     let fields: HeaderFields
     /// The length in bytes of the first line and the headers, including the empty line after them.
@@ -13,28 +13,23 @@ struct HeadLines {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
             return nil
         }
-        // Returns the line that begins at `start`, or nil if it has a CR without an LF.
-        //
-        // The loop needs no bounds check: the headers end with CRLF, so it always finds a CR.
-        func line(at start: Int) -> Slice<UnsafeRawBufferPointer>? {
-            var end = start
-            while bytes[end] != 0x0D { end += 1 }
-            return bytes[end + 1] == 0x0A ? bytes[start..<end] : nil
-        }
-        guard let first = line(at: 0), first.allSatisfy({ (0x20...0x7E).contains($0) }) else { throw .startLineInvalid }
+        // The scans cannot run past the head, because it ends with CRLF and each of them stops at a CR.
+        var startLength = 0
+        while (0x20...0x7E).contains(bytes[startLength]) { startLength += 1 }
+        guard isLineBreak(at: startLength, in: bytes) else { throw .startLineInvalid }
         var fields: [HeaderFields.Field] = []
         fields.reserveCapacity(usualFieldCount)
-        var start = first.endIndex + 2
-        while start < count - 2 {
-            guard let line = line(at: start), let field = field(line) else {
-                throw .fieldInvalid(line: fields.count + 1)
-            }
+        var next = startLength + 2
+        while next < count - 2 {
+            guard let field = field(at: &next, in: bytes) else { throw .fieldInvalid(line: fields.count + 1) }
             fields.append(field)
-            start = line.endIndex + 2
         }
-        return HeadLines(
-            start: String(decoding: UnsafeRawBufferPointer(rebasing: first), as: UTF8.self),
-            fields: HeaderFields(fields, in: Array(UnsafeRawBufferPointer(rebasing: bytes[..<count]))), count: count)
+        let head = Array(UnsafeRawBufferPointer(rebasing: bytes[..<count]))
+        return HeadLines(startLength: startLength, fields: HeaderFields(fields, in: head), count: count)
+    }
+
+    private static func isLineBreak(at index: Int, in bytes: UnsafeRawBufferPointer) -> Bool {
+        bytes[index] == 0x0D && bytes[index + 1] == 0x0A
     }
 
     /// Browsers send about this many headers.
@@ -44,9 +39,16 @@ struct HeadLines {
     /// not contain that line.
     private static func end(_ bytes: UnsafeRawBufferPointer, limit: Int) -> Int? {
         let count = min(bytes.count, limit)
-        guard count >= 4 else { return nil }
-        for last in 3..<count where bytes[last] == 0x0A {
-            if bytes[last - 1] == 0x0D, bytes[last - 2] == 0x0A, bytes[last - 3] == 0x0D { return last + 1 }
+        var last = 3
+        while last < count {
+            if bytes[last] > 0x0D {
+                // This byte is neither CR nor LF, so CRLF CRLF cannot end here or in the next three bytes.
+                last += 4
+            } else if isLineBreak(at: last - 1, in: bytes), isLineBreak(at: last - 3, in: bytes) {
+                return last + 1
+            } else {
+                last += 1
+            }
         }
         return nil
     }
@@ -66,21 +68,29 @@ struct HeadLines {
 
     /// Parses a header line: a name, a colon and a value. There must be no space before the colon, and no control
     /// character in the value. Folded lines are refused (RFC 9112 §5.2).
-    private static func field(_ line: Slice<UnsafeRawBufferPointer>) -> HeaderFields.Field? {
-        guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else { return nil }
-        let name = line[..<colon]
-        let value = trimmed(line[line.index(after: colon)...])
-        guard !name.isEmpty, name.allSatisfy(isToken), value.allSatisfy(isFieldContent) else { return nil }
-        guard value.count <= nonASCIILimit || !hasLongNonASCIIRun(value) else { return nil }
-        // Avoid `Slice.indices`. The compiler does not specialize it, so it would take longer than the parsing itself.
-        return HeaderFields.Field(name: name.startIndex..<colon, value: value.startIndex..<value.endIndex)
+    ///
+    /// - Parameter index: the start of the line. If the line is valid, `index` moves to the start of the next one.
+    private static func field(at index: inout Int, in bytes: UnsafeRawBufferPointer) -> HeaderFields.Field? {
+        var colon = index
+        while isToken(bytes[colon]) { colon += 1 }
+        guard colon > index, bytes[colon] == UInt8(ascii: ":") else { return nil }
+        var start = colon + 1
+        while isSpaceOrTab(bytes[start]) { start += 1 }
+        var lineEnd = start
+        while isFieldContent(bytes[lineEnd]) { lineEnd += 1 }
+        guard isLineBreak(at: lineEnd, in: bytes) else { return nil }
+        var end = lineEnd
+        while end > start, isSpaceOrTab(bytes[end - 1]) { end -= 1 }
+        guard end - start <= nonASCIILimit || !hasLongNonASCIIRun(bytes[start..<end]) else { return nil }
+        defer { index = lineEnd + 2 }
+        return HeaderFields.Field(name: index..<colon, value: start..<end)
     }
 }
 
 /// Whether a byte is allowed in a method or a header's name (RFC 9110 §5.6.2).
 func isToken(_ byte: UInt8) -> Bool {
     switch byte {
-    case 0x30...0x39, 0x41...0x5A, 0x61...0x7A: true
+    case 0x61...0x7A, 0x41...0x5A, 0x30...0x39: true
     case 0x21, 0x23...0x27, 0x2A, 0x2B, 0x2D, 0x2E, 0x5E...0x60, 0x7C, 0x7E: true
     default: false
     }

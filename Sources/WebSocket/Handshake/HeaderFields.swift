@@ -11,39 +11,56 @@ package struct HeaderFields: Equatable, Sendable {
 
     private let head: [UInt8]
     private let fields: [Field]
+    /// One bit for each length that a header's name has, modulo 64. Most lookups are for headers that the request does
+    /// not have, and this mask answers most of them without a search.
+    private let nameLengths: UInt64
 
     init(_ fields: [Field], in head: [UInt8]) {
         self.fields = fields
         self.head = head
+        nameLengths = fields.reduce(0) { $0 | 1 &<< $1.name.count }
     }
 
     /// The number of headers.
     package var count: Int { fields.count }
 
-    /// Returns the number of headers with this name.
-    func count(of name: StaticString) -> Int { fields.count { matches($0.name, name) } }
+    /// Whether there is a header with this name.
+    func contains(_ name: StaticString) -> Bool { index(of: name) != nil }
+
+    /// Whether there is exactly one header with this name.
+    func containsOne(_ name: StaticString) -> Bool { onlyIndex(of: name) != nil }
 
     /// Returns the value of the first header with this name, or `nil` if there is none.
-    package subscript(name: StaticString) -> String? { fields.first { matches($0.name, name) }.map { text($0.value) } }
+    package subscript(name: StaticString) -> String? { index(of: name).map { text(fields[$0].value) } }
+
+    /// Whether there is exactly one header with this name, and it has this value, ignoring case.
+    func containsOne(_ name: StaticString, equalTo value: StaticString) -> Bool {
+        onlyIndex(of: name).map { matches(fields[$0].value, value) } ?? false
+    }
 
     /// Returns the value of the header with this name, or `nil` if the header is missing or repeated.
-    func only(_ name: StaticString) -> String? { count(of: name) == 1 ? self[name] : nil }
+    func onlyBytes(_ name: StaticString) -> ArraySlice<UInt8>? { onlyIndex(of: name).map { head[fields[$0].value] } }
 
     /// Returns the values of all headers with this name.
     package func all(_ name: StaticString) -> [String] {
-        fields.compactMap { matches($0.name, name) ? text($0.value) : nil }
+        guard let first = index(of: name) else { return [] }
+        return fields[first...].compactMap { matches($0.name, name) ? text($0.value) : nil }
     }
 
     /// Returns the items of a comma-separated list, which may span several headers (RFC 9110 §5.6.1). Empty items are
     /// left out.
     package func list(_ name: StaticString) -> [String] {
-        fields.filter { matches($0.name, name) }.flatMap(items).map(text)
+        guard let first = index(of: name) else { return [] }
+        return fields[first...].filter { matches($0.name, name) }.flatMap(items).map(text)
     }
 
     /// Whether a list such as `Connection: keep-alive, Upgrade` contains `token`, ignoring case.
     package func list(_ name: StaticString, contains token: StaticString) -> Bool {
-        for field in fields where matches(field.name, name) {
+        var start = 0
+        while let found = index(of: name, from: start) {
+            let field = fields[found]
             if matches(field.value, token) || items(of: field).contains(where: { matches($0, token) }) { return true }
+            start = found + 1
         }
         return false
     }
@@ -52,6 +69,18 @@ package struct HeaderFields: Equatable, Sendable {
     func lines(without names: [StaticString]) -> String {
         let kept = fields.filter { field in !names.contains { matches(field.name, $0) } }
         return kept.map { "\(text($0.name)): \(text($0.value))\r\n" }.joined()
+    }
+
+    /// Returns the position of the first header with this name, at or after `start`.
+    private func index(of name: StaticString, from start: Int = 0) -> Int? {
+        guard nameLengths & 1 &<< name.utf8CodeUnitCount != 0 else { return nil }
+        for index in start..<fields.count where matches(fields[index].name, name) { return index }
+        return nil
+    }
+
+    private func onlyIndex(of name: StaticString) -> Int? {
+        guard let first = index(of: name), index(of: name, from: first + 1) == nil else { return nil }
+        return first
     }
 
     private func items(of field: Field) -> [Range<Int>] {
@@ -66,13 +95,21 @@ package struct HeaderFields: Equatable, Sendable {
     private func matches(_ range: Range<Int>, _ word: StaticString) -> Bool {
         guard range.count == word.utf8CodeUnitCount else { return false }
         let letters = word.utf8Start
-        return range.allSatisfy { lowercased(head[$0]) == lowercased(letters[$0 - range.lowerBound]) }
+        return head.withUnsafeBufferPointer { head in
+            for offset in 0..<range.count {
+                let (found, wanted) = (head[range.lowerBound &+ offset], letters[offset])
+                guard found == wanted || lowercased(found) == lowercased(wanted) else { return false }
+            }
+            return true
+        }
     }
 }
 
 private func lowercased(_ byte: UInt8) -> UInt8 { (0x41...0x5A).contains(byte) ? byte | 0x20 : byte }
 
 func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
+
+func isSpaceOrTab(_ byte: UInt8) -> Bool { byte == 0x20 || byte == 0x09 }
 
 /// Whether two names are equal, ignoring the case of ASCII letters.
 func isEqualIgnoringCase(_ left: String, _ right: String) -> Bool {
@@ -82,8 +119,7 @@ func isEqualIgnoringCase(_ left: String, _ right: String) -> Bool {
 
 /// Removes leading and trailing spaces and tabs.
 func trimmed<Text: BidirectionalCollection<UInt8>>(_ text: Text) -> Text.SubSequence {
-    func isSpace(_ byte: UInt8) -> Bool { byte == 0x20 || byte == 0x09 }
-    var rest = text.drop(while: isSpace)
-    while let last = rest.last, isSpace(last) { rest.removeLast() }
+    var rest = text.drop(while: isSpaceOrTab)
+    while let last = rest.last, isSpaceOrTab(last) { rest.removeLast() }
     return rest
 }

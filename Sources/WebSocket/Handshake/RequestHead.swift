@@ -1,5 +1,7 @@
 /// The request line and headers of an HTTP/1 request.
-package struct RequestHead: Equatable, Sendable {
+///
+/// This is a class because the head is passed on many times, and a struct of this size is slow to copy.
+package final class RequestHead: Equatable, Sendable {
     /// The default size limit for the request line and headers together: 16 KiB.
     package static let defaultLimit = 16_384
 
@@ -11,6 +13,40 @@ package struct RequestHead: Equatable, Sendable {
     package let version: String
     /// The headers.
     package let fields: HeaderFields
+    /// The path as it was sent, without the query.
+    package let path: String
+    /// The query as it was sent, without `?`; empty if there is none.
+    package let query: String
+
+    /// Returns `nil` if `line` does not have a method, a target and a version, separated by spaces.
+    private init?(line: UnsafeRawBufferPointer, fields: HeaderFields) {
+        func end(from start: Int, while isIncluded: (UInt8) -> Bool) -> Int {
+            var end = start
+            while end < line.count, isIncluded(line[end]) { end += 1 }
+            return end
+        }
+        func word(_ range: Range<Int>) -> String {
+            String(decoding: UnsafeRawBufferPointer(rebasing: line[range]), as: UTF8.self)
+        }
+        let space = UInt8(ascii: " ")
+        let methodEnd = end(from: 0, while: isToken)
+        let pathEnd = end(from: methodEnd + 1) { $0 != space && $0 != UInt8(ascii: "?") }
+        let targetEnd = end(from: pathEnd) { $0 != space }
+        guard methodEnd > 0, targetEnd > methodEnd + 1, targetEnd < line.count, line[methodEnd] == space else {
+            return nil
+        }
+        method = word(0..<methodEnd)
+        target = word(methodEnd + 1..<targetEnd)
+        path = pathEnd < targetEnd ? word(methodEnd + 1..<pathEnd) : target
+        query = pathEnd < targetEnd ? word(pathEnd + 1..<targetEnd) : ""
+        version = word(targetEnd + 1..<line.count)
+        self.fields = fields
+    }
+
+    package static func == (left: RequestHead, right: RequestHead) -> Bool {
+        (left.method, left.target, left.version, left.fields)
+            == (right.method, right.target, right.version, right.fields)
+    }
 
     /// Parses the head of a request.
     ///
@@ -20,19 +56,8 @@ package struct RequestHead: Equatable, Sendable {
         _ bytes: UnsafeRawBufferPointer, limit: Int = defaultLimit
     ) throws(HeadError) -> (head: RequestHead, consumed: Int)? {
         guard let lines = try HeadLines.parse(bytes, limit: limit) else { return nil }
-        var start = lines.start
-        let head = start.withUTF8 { line -> RequestHead? in
-            let space = UInt8(ascii: " ")
-            guard let first = line.firstIndex(of: space), let second = line[(first + 1)...].firstIndex(of: space),
-                first > 0, second > first + 1, line[..<first].allSatisfy(isToken)
-            else { return nil }
-            func word(_ range: Range<Int>) -> String {
-                String(decoding: UnsafeBufferPointer(rebasing: line[range]), as: UTF8.self)
-            }
-            return RequestHead(
-                method: word(0..<first), target: word(first + 1..<second), version: word(second + 1..<line.count),
-                fields: lines.fields)
-        }
+        let head = RequestHead(
+            line: UnsafeRawBufferPointer(rebasing: bytes[..<lines.startLength]), fields: lines.fields)
         guard let head, head.version == "HTTP/1.1" || head.version == "HTTP/1.0" else { throw .startLineInvalid }
         try head.checkEscapes()
         return (head, lines.count)
@@ -72,8 +97,8 @@ package struct RequestHead: Equatable, Sendable {
 
     /// Whether the request may have a body (RFC 9112 §6). An invalid or repeated `Content-Length` counts as a body.
     package var announcesBody: Bool {
-        if fields.count(of: "Transfer-Encoding") > 0 { return true }
-        return fields.count(of: "Content-Length") > 0 && fields.only("Content-Length") != "0"
+        if fields.contains("Transfer-Encoding") { return true }
+        return fields.contains("Content-Length") && !fields.containsOne("Content-Length", equalTo: "0")
     }
 
     /// Whether the client waits for `100 Continue` before it sends the body (RFC 9110 §10.1.1).
@@ -87,22 +112,13 @@ package struct RequestHead: Equatable, Sendable {
     /// The request line and headers, with `Upgrade` and `Proxy-Connection` removed. `nil` if the request has neither
     /// header.
     package var bytesWithoutIgnoredFields: [UInt8]? {
-        guard Self.ignoredFields.contains(where: { fields.count(of: $0) > 0 }) else { return nil }
+        guard Self.ignoredFields.contains(where: { fields.contains($0) }) else { return nil }
         return Array("\(method) \(target) \(version)\r\n\(fields.lines(without: Self.ignoredFields))\r\n".utf8)
     }
 
-    /// The path as it was sent, without the query.
-    package var path: String { queryMark.map { String(target[..<$0]) } ?? target }
-
-    /// The query as it was sent, without `?`; empty if there is none.
-    package var query: String { queryMark.map { String(target[$0...].dropFirst()) } ?? "" }
-
-    private var queryMark: String.Index? { target.utf8.firstIndex(of: UInt8(ascii: "?")) }
-
     /// The percent-decoded path; `nil` if it is malformed or not UTF-8.
     package var decodedPath: String? {
-        let path = path
-        return path.utf8.contains(UInt8(ascii: "%")) ? percentDecoded(path.utf8, plusIsSpace: false) : path
+        path.utf8.contains(UInt8(ascii: "%")) ? percentDecoded(path.utf8, plusIsSpace: false) : path
     }
 
     /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. A parameter
@@ -111,8 +127,8 @@ package struct RequestHead: Equatable, Sendable {
     /// A value that cannot be decoded is returned as it was sent, so that the caller does not mistake it for a missing
     /// parameter.
     package func queryItem(_ name: String) -> String? {
-        guard let mark = queryMark else { return nil }
-        for item in target.utf8[target.utf8.index(after: mark)...].split(separator: UInt8(ascii: "&")) {
+        guard !query.isEmpty else { return nil }
+        for item in query.utf8.split(separator: UInt8(ascii: "&")) {
             let key = item.prefix { $0 != UInt8(ascii: "=") }
             guard percentDecoded(key, plusIsSpace: true) == name else { continue }
             let value = item[key.endIndex...].dropFirst()
