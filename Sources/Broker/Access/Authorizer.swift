@@ -42,9 +42,11 @@ package final class Authorizer {
     /// Returns the reason why the session may not read a topic; nil if it may.
     package func readRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let principal = context.sessions.principal(ifOpen: sessionIndex),
-            let definition = context.topics.readDefinition(ifKnown: topic)
+            let own = context.topics[ifKnown: topic]?.definition
         else { return nil }
-        return context.access.refusal(of: .read, on: context.topics[topic].name, definition, for: principal)
+        // Only a system topic can depend on another topic. The call copies the table of topics, so others skip it.
+        let definition = own.name.isSystem ? context.topics.readDefinition(for: own) : own
+        return context.access.refusal(of: .read, on: own.name, definition, for: principal)
     }
 
     /// Checks that the session may still read a topic. Returns nil if it may, and the refusal otherwise.

@@ -58,14 +58,13 @@ final class CommandGate {
                 message.topic, toDo: .write, message.createsTopic, grant: nil, sessionIndex, &turn)
         }
         guard case .subscribe(let subscribe) = command else { return true }
-        let action: AccessAction = subscribe.group != nil || subscribe.responds ? .consume : .read
-        let channel = subscribe.channel
-        if channel.waitsForTopic, action == .read { return true }
+        let action: AccessAction = subscribe.joinsGroup || subscribe.responds ? .consume : .read
+        if subscribe.channel.waitsForTopic, action == .read { return true }
         for filter in subscribe.filters {
             guard let name = filter.exact, context.topics.indexWithoutCopying(of: name) == nil else { continue }
             guard !context.ledger.hasTopicChangeBacklog,
                 topicHandler.createOnFirstUse(
-                    name, toDo: action, channel.topicDefaults, grant: channel, sessionIndex, &turn)
+                    name, toDo: action, subscribe.channel.topicDefaults, grant: subscribe.channel, sessionIndex, &turn)
             else { return false }
         }
         return true

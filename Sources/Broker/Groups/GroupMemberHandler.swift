@@ -110,6 +110,7 @@ final class GroupMemberHandler {
     func updateMembership(
         _ name: TopicName, _ options: Command.GroupOptions?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
+        if case nil = options, memberships.isEmpty { return }
         let participant = context.sessions[sessionIndex].participant
         if memberships.group(of: participant.connection, in: name) != options.map({ GroupKey(name, $0) }) {
             declineHeldDeliveries(to: participant.connection, in: name, &turn)

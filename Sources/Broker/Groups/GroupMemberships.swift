@@ -41,6 +41,9 @@ package struct GroupMemberships {
         self.location = location
     }
 
+    /// Whether no connection is in a group, or has messages to acknowledge.
+    var isEmpty: Bool { clients.isEmpty }
+
     /// The group through which a connection receives a topic's messages; nil if it is in none.
     package func group(of connection: ConnectionID, in topic: TopicName) -> GroupKey? {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key

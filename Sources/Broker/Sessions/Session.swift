@@ -12,8 +12,8 @@ package struct Session {
     /// Whether the client has been warned that its token will expire soon.
     var wasWarnedOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
-    /// The session's wildcard filters.
-    var wildcards = SessionWildcards()
+    /// Most sessions have no wildcards, and share one empty value.
+    private var boxedWildcards = Session.noWildcards
     /// The number of entries in this session's `since` cursors that count towards the limit
     /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingCursorEntries = 0
@@ -56,8 +56,19 @@ package struct Session {
     package init(
         connection: ConnectionID, name: String, principal: Principal, dialect: String = "", root: ConnectionID? = nil
     ) {
-        (self.connection, self.name, self.principal) = (connection, name, principal)
-        (self.dialect, self.root) = (dialect, root)
+        self.connection = connection
+        self.name = name
+        self.principal = principal
+        self.dialect = dialect
+        self.root = root
+    }
+
+    private static let noWildcards = Boxed(SessionWildcards())
+
+    /// The session's wildcard filters.
+    var wildcards: SessionWildcards {
+        get { boxedWildcards.value }
+        _modify { yield &boxedWildcards.value }
     }
 
     mutating func noteWrite(_ sequence: UInt64) { lastWrite = max(lastWrite, sequence) }

@@ -32,8 +32,8 @@ final class SessionHandler {
         var session = Session(connection: connection, name: name, principal: known, dialect: dialect)
         session.isUnauthenticated = principal == nil
         session.address = address
-        let sessionIndex = context.sessions.insert(session, rate: rate, at: turn.now.monotonic)
-        scheduleExpiry(sessionIndex, &turn)
+        let sessionIndex = context.sessions.insert(consume session, rate: rate, at: turn.now.monotonic)
+        if known.expiry != nil { scheduleExpiry(sessionIndex, &turn) }
         let limit = principal == nil ? context.settings.firstMessageLimit : nil
         if let limit { turn.schedule(.firstMessage(connection), at: turn.now.monotonic + limit) }
         turn.emit(.notify(connection, .opened(session: name, known, authenticateWithin: limit)))
@@ -48,7 +48,7 @@ final class SessionHandler {
             connection: branch, name: parent.name, principal: parent.principal, dialect: parent.dialect,
             root: connection)
         session.isUnauthenticated = parent.isUnauthenticated
-        session.principal.grants = [:]
+        if !session.principal.grants.isEmpty { session.principal.grants = [:] }
         context.sessions.insert(session)
     }
 

@@ -61,7 +61,7 @@ package struct Sessions {
     ///
     /// - Parameter rate: the limit in requests per second; nil for no limit. A limit in the shard's settings overrides
     ///   it.
-    package mutating func insert(_ session: Session, rate: Int?, at now: MonotonicTime) -> SessionIndex {
+    package mutating func insert(_ session: consuming Session, rate: Int?, at now: MonotonicTime) -> SessionIndex {
         pacing.opened(session.connection, rate: rate, at: now)
         return insert(session)
     }
@@ -69,17 +69,18 @@ package struct Sessions {
     /// Adds a session without setting up a rate limit. Call it directly for a branch (an additional session on a
     /// connection).
     @discardableResult
-    package mutating func insert(_ session: Session) -> SessionIndex {
-        let sessionIndex = Int(session.connection.index)
+    package mutating func insert(_ session: consuming Session) -> SessionIndex {
+        let index = SessionIndex(rawValue: session.connection.index)
+        let sessionIndex = Int(index.rawValue)
         while storage.count <= sessionIndex {
             // Grow by a third instead of doubling. With many clients, unused memory costs more than the extra copies.
             if storage.count == storage.capacity { storage.reserveCapacity(storage.count + storage.count / 3 + 64) }
             storage.append(nil)
         }
         precondition(
-            storage[sessionIndex] == nil, "a connection's index is used again only after its predecessor was closed")
-        storage[sessionIndex] = session
-        let index = SessionIndex(rawValue: session.connection.index)
+            storage[sessionIndex]?.connection == nil,
+            "a connection's index is used again only after its predecessor was closed")
+        storage[sessionIndex] = consume session
         noteUser(of: index)
         return index
     }
@@ -161,7 +162,8 @@ package struct Sessions {
         forgetUser(of: session)
         let grants = self[session].principal.grants
         self[session].principal = principal
-        self[session].principal.grants = grants
+        // An assignment copies the principal's storage, which sessions can otherwise share.
+        if !grants.isEmpty || !principal.grants.isEmpty { self[session].principal.grants = grants }
         noteUser(of: session)
         noteNewRights()
     }

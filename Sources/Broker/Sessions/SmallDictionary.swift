@@ -5,10 +5,12 @@ import Model
 /// Most clients subscribe to one topic. A standard dictionary with one entry would use more memory than the rest of the
 /// session.
 struct SmallDictionary<Key: Hashable, Value> {
-    private var first: (key: Key, value: Value)?
+    // The first key and its value are both set or both nil. They are separate so that a lookup does not copy the value.
+    private var firstKey: Key?
+    private var firstValue: Value?
     private var others: [Key: Value] = [:]
 
-    var count: Int { others.count + (first == nil ? 0 : 1) }
+    var count: Int { others.count + (hasFirst ? 1 : 0) }
 
     /// Roughly how many bytes the dictionary allocates if one more entry is added; 0 if it still has room.
     var bytesToGrow: Int {
@@ -18,29 +20,24 @@ struct SmallDictionary<Key: Hashable, Value> {
     }
 
     /// The keys, in no particular order.
-    var keys: [Key] { (first.map { [$0.key] } ?? []) + others.keys }
+    var keys: [Key] { (firstKey.map { [$0] } ?? []) + others.keys }
 
     /// At most `limit` of the keys, in no particular order.
     func keys(upTo limit: Int) -> [Key] {
-        Array(((first.map { [$0.key] } ?? []) + others.keys.prefix(limit)).prefix(limit))
+        Array(((firstKey.map { [$0] } ?? []) + others.keys.prefix(limit)).prefix(limit))
     }
+
+    func contains(_ key: Key) -> Bool { isFirst(key) || others.index(forKey: key) != nil }
 
     subscript(key: Key) -> Value? {
         get {
-            if let first, first.key == key { return first.value }
+            if isFirst(key) { return firstValue }
             return others.isEmpty ? nil : others[key]
         }
         _modify {
-            if let entry = first, entry.key == key {
-                // Clear `first`, so that the value is uniquely referenced and can be changed without a copy.
-                first = nil
-                var value: Value? = entry.value
-                defer { if let value { first = (key, value) } }
-                yield &value
-            } else if first == nil, others.isEmpty {
-                var value: Value?
-                defer { if let value { first = (key, value) } }
-                yield &value
+            if belongsFirst(key) {
+                defer { firstKey = firstValue == nil ? nil : key }
+                yield &firstValue
             } else {
                 defer { others.shrinkIfSparse() }
                 yield &others[key]
@@ -48,11 +45,20 @@ struct SmallDictionary<Key: Hashable, Value> {
         }
     }
 
+    // These two use patterns, because `==` would copy the optional key.
+    private var hasFirst: Bool { if case .some = firstKey { true } else { false } }
+
+    private func isFirst(_ key: Key) -> Bool { if let firstKey { firstKey == key } else { false } }
+
+    /// Whether the value for `key` is stored in `firstValue`, or would be stored there.
+    private func belongsFirst(_ key: Key) -> Bool { hasFirst ? isFirst(key) : others.isEmpty }
+
     /// Sets a value and returns the old one.
-    mutating func updateValue(_ value: Value, forKey key: Key) -> Value? {
-        let replaced = self[key]
-        self[key] = value
-        return replaced
+    @discardableResult
+    mutating func updateValue(_ value: consuming Value, forKey key: Key) -> Value? {
+        guard belongsFirst(key) else { return others.updateValue(value, forKey: key) }
+        firstKey = key
+        return exchange(&firstValue, with: value)
     }
 
     /// Removes an entry and returns its value.

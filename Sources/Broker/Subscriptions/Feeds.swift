@@ -26,10 +26,11 @@ package final class Feeds {
     }
 
     /// Starts to deliver a topic's messages to a session.
-    func startFeed(_ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        context.sessions[sessionIndex].feeds[topic] = feed
+    func startFeed(_ feed: consuming TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        let stage = feed.stage
+        context.sessions[sessionIndex].feeds.updateValue(consume feed, forKey: topic)
         context.topics.addFollower(sessionIndex, of: topic)
-        enter(feed.stage, sessionIndex, topic, &turn)
+        enter(stage, sessionIndex, topic, &turn)
     }
 
     /// Changes how a session receives a topic's messages: from the log, or from the live stream.
@@ -97,14 +98,16 @@ package final class Feeds {
     /// client, the result leaves those offsets out.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
-        let state = context.topics[topic]
+        let definition = context.topics[topic].definition
         // Add summary entries only for a topic on disk. Such an entry claims that the client has read everything in a
         // node's old partitions. For a memory topic, this node cannot be sure of that: other nodes may have messages
         // that it never received.
-        if state.definition.durability == .disk, context.topics.deliveredThrough >= context.peers.ended.through {
-            complete(&startCursor, state)
+        if definition.durability == .disk, !context.peers.ended.complete.isEmpty,
+            context.topics.deliveredThrough >= context.peers.ended.through
+        {
+            complete(&startCursor, context.topics[topic])
         }
-        guard case .cursor(let since) = task.start(of: state.name), !since.completePartitions.isEmpty,
+        guard case .cursor(let since) = task.start(of: definition.name), !since.completePartitions.isEmpty,
             !since.isRedundant
         else { return startCursor }
         return startCursor.reduced
@@ -293,8 +296,8 @@ package final class Feeds {
 
     /// A session's cursor in a topic. It points just before the next message that the session will receive.
     func currentCursor(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
-        guard let feed = context.sessions[sessionIndex].feeds[topic] else { return context.topics[topic].heads }
-        switch feed.stage {
+        guard context.sessions[sessionIndex].feeds.contains(topic) else { return context.topics[topic].heads }
+        switch context.sessions[sessionIndex].feeds[existing: topic].stage {
         case .listed: return context.topics[topic].heads
         case .reading(let reading): return reading.cursor
         case .selective(var seen, _):
@@ -329,19 +332,21 @@ package final class Feeds {
     /// Starts to deliver a topic's messages to a session. `cursor` is the session's starting position. The session
     /// receives those messages of the topic that this event loop delivers from now on.
     ///
-    /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
+    /// - Parameters:
+    ///   - cursor: evaluated only if needed. Most sessions join the topic's list of receivers, which needs no cursor.
+    ///   - wildcards: the session's wildcards that match the topic, if the caller knows them already.
     func follow(
-        _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: Cursor, wildcards: [TopicFilter]? = nil,
-        _ turn: inout Turn
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: @autoclosure () -> Cursor,
+        wildcards: [TopicFilter]? = nil, _ turn: inout Turn
     ) {
         let selectors = selectors(sessionIndex, context.topics[topic].name, wildcards: wildcards)
         let stage: TopicFeed.Stage
         if context.sessions[sessionIndex].isCongested {
-            stage = .reading(TopicFeed.Reading(cursor: cursor, after: context.topics.deliveredThrough))
+            stage = .reading(TopicFeed.Reading(cursor: cursor(), after: context.topics.deliveredThrough))
         } else if selectors == nil, !context.topics[topic].isRestricted {
             stage = .listed
         } else {
-            stage = .selective(seen: cursor, after: context.topics.deliveredThrough)
+            stage = .selective(seen: cursor(), after: context.topics.deliveredThrough)
         }
         startFeed(TopicFeed(selectors: selectors, stage: stage), sessionIndex, topic, &turn)
     }

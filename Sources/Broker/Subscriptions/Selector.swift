@@ -2,7 +2,9 @@ import JSON
 import Model
 
 /// The filter conditions of one subscription. A message must meet all of them.
-package struct Selector: Hashable {
+///
+/// This is a class so that a subscription stays small. Most subscriptions have no conditions, and share ``everything``.
+package final class Selector: Hashable, Sendable {
     /// The accepted events; nil accepts all.
     fileprivate let events: Events?
     fileprivate let fields: [Field]
@@ -51,8 +53,11 @@ package struct Selector: Hashable {
     /// The approximate memory use of a condition in addition to its text, in bytes.
     private static let overhead = 64
 
+    /// Matches every message.
+    static let everything = Selector(events: nil, fields: [])
+
     /// Matches no message. A queue group member has this selector, because it gets its messages only from the group.
-    static var nothing: Selector { Selector(events: [:], fields: []) }
+    static let nothing = Selector(events: [:], fields: [])
 
     private init(events: Events?, fields: [Field], headers: [HeaderCondition] = []) {
         self.events = events
@@ -68,7 +73,7 @@ package struct Selector: Hashable {
 
     /// - Throws: a refusal if an expected value is not valid JSON, if there is more than one condition on the event
     ///   name, or if the conditions exceed `limit` bytes.
-    package init(_ conditions: [Command.Condition], limit: Int) throws(Refusal) {
+    package convenience init(_ conditions: [Command.Condition], limit: Int) throws(Refusal) {
         let size = conditions.reduce(0) { $0 + $1.size }
         guard size <= limit else {
             throw .invalidMessage("the subscription's filters have \(size) bytes; they may have at most \(limit)")
@@ -173,7 +178,7 @@ struct SelectorStore {
     }
 
     mutating func release(_ selector: Selector) {
-        guard let count = uses[selector] else { return }
+        guard selector.size > 0, let count = uses[selector] else { return }
         uses[selector] = count > 1 ? count - 1 : nil
         if count == 1 { size -= selector.size }
         uses.shrinkIfSparse()

@@ -39,12 +39,15 @@ package struct SubscribeTask {
     /// The start positions that were found.
     var resolved: [TopicName: (generation: UInt32, page: TopicPage)] = [:]
 
+    /// Whether the subscriber joins a queue group. Unlike `group != nil`, this does not copy the options.
+    var joinsGroup: Bool { if case .some = group { true } else { false } }
+
     /// Whether the subscription can start before its topic exists. This is never the case for responders and group
     /// members.
-    var waitsForTopic: Bool { channel.waitsForTopic && !responds && group == nil }
+    var waitsForTopic: Bool { channel.waitsForTopic && !responds && !joinsGroup }
 
     /// Whether the subscription needs neither a start position from the log nor a confirmation from other nodes.
-    var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && group == nil }
+    var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && !joinsGroup }
 
     /// A new subscription asks the log where to start in each topic. Returns the log's answer for this topic; nil if
     /// the topic was created after the subscription asked.
@@ -75,4 +78,9 @@ package struct SubscribeTask {
         case .recent(let cursors, let time): cursors[topic].map(ReadStart.cursor) ?? .time(time)
         }
     }
+}
+
+extension Command.Subscribe {
+    /// See ``SubscribeTask/joinsGroup``.
+    var joinsGroup: Bool { if case .some = group { true } else { false } }
 }

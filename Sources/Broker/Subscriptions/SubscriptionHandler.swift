@@ -49,14 +49,14 @@ final class SubscriptionHandler {
         // A command can subscribe to thousands of topics, all with the same conditions on messages. To save memory,
         // these subscriptions share one selector.
         let selector = Result { () throws(Refusal) -> Selector in
-            command.group == nil
-                ? try Selector(command.conditions, limit: context.settings.connections.selectorBytesPerSubscription)
-                : .nothing
+            guard !command.joinsGroup else { return .nothing }
+            guard !command.conditions.isEmpty else { return .everything }
+            return try Selector(command.conditions, limit: context.settings.connections.selectorBytesPerSubscription)
         }
         let allEntries = command.since?.cursors?.entryCount ?? 0
         for filter in command.filters {
             let since = filter.exact.map { command.since?.narrowed(to: $0) } ?? command.since
-            let entries = filter.exact == nil ? allEntries : since?.excessEntryCount(in: filter) ?? 0
+            let entries = filter.hasWildcard ? allEntries : since?.excessEntryCount(in: filter) ?? 0
             subscribe(filter, selector, since: since, entries: entries, command, reference, sessionIndex, &turn)
         }
     }
@@ -71,7 +71,7 @@ final class SubscriptionHandler {
     ) {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
-        let channel = filter.exact == nil ? ChannelOptions() : command.channel
+        let channel = filter.hasWildcard ? ChannelOptions() : command.channel
         // Replace or remove any old grant (extra rights that an earlier subscription gave the session on this topic).
         // The old grant can still exist if the request to unsubscribe is still queued. Nothing checks its expiry any
         // more, so the session would otherwise keep those rights forever.
@@ -82,7 +82,7 @@ final class SubscriptionHandler {
         let selector: Selector
         do throws(Refusal) {
             guard context.hasMemory(Session.subscriptionBytes) else { throw Refusal.shortOfMemory }
-            let consumes = command.group != nil || command.responds
+            let consumes = command.joinsGroup || command.responds
             try mayFollow(filter, toDo: consumes ? .consume : .read, channel, sessionIndex, &turn)
             if let refusal = identityRefusal(channel.identity) { throw refusal }
             selector = try wanted.get()
@@ -93,13 +93,13 @@ final class SubscriptionHandler {
                     throw refusal
                 }
             }
-            if command.group != nil, let refusal = groups.groupRefusal(filter, command, sessionIndex) { throw refusal }
+            if command.joinsGroup, let refusal = groups.groupRefusal(filter, command, sessionIndex) { throw refusal }
             if command.responds, let refusal = requests.respondRefusal(filter, sessionIndex) { throw refusal }
             if context.hasPresenceBacklog(), causesPresenceEvent(command, filter, sessionIndex) {
                 throw Refusal.loopIsBehind
             }
             if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
-            if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
+            if filter.hasWildcard || command.filters.count > 1 { try since?.checkForSeveralTopics() }
         } catch {
             monitoring.noteRefusal(of: filter, error, context.sessions[sessionIndex], &turn)
             subscriptionLifecycle.dropUnusedGrant(for: filter, sessionIndex)
@@ -110,7 +110,7 @@ final class SubscriptionHandler {
             connection: connection, reference: reference, filter: filter, selector: selector, since: since,
             entryCount: entries, snapshot: command.snapshot, presence: command.presence, responds: command.responds,
             group: command.group, holdsInterest: needsInterest, channel: channel,
-            isAnnounced: !command.responds && command.group == nil)
+            isAnnounced: !command.responds && !command.joinsGroup)
         let id = turn.nextNumber()
         if needsInterest { task.interest = context.subscriptions.holdInterest(in: filter, &turn) }
         if activateAtOnce(task, sessionIndex, &turn) { return }
@@ -162,6 +162,7 @@ final class SubscriptionHandler {
 
     /// Returns the reason why a connection cannot store another selector; nil if it can.
     private func selectorRefusal(_ selector: Selector, _ sessionIndex: SessionIndex) -> Refusal? {
+        guard selector.size > 0 else { return nil }
         let store = context.sessions[context.sessions.root(of: sessionIndex)].selectors
         let (cost, limit) = (store.cost(of: selector), context.settings.connections.selectorBytes)
         guard cost > 0, store.size + cost > limit else { return nil }

@@ -50,7 +50,8 @@ final class SubscriptionLifecycle {
     }
 
     func activate(_ task: SubscribeTask, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        let name = context.topics[topic].name
+        let definition = context.topics[topic].definition
+        let name = definition.name
         let before = register(task, sessionIndex, &turn)
         // The topic may have become a memory topic since the client subscribed. If so, ask the other nodes to forward
         // the topic's messages.
@@ -62,20 +63,20 @@ final class SubscriptionLifecycle {
             task.filter, cursors: [(name, feeds.summary(of: start, topic, for: task))], recovered: missed == 0,
             missed: missed)
         turn.answer(reply, task.connection, task.reference)
-        let generation = context.topics[topic].definition.generation
+        let (generation, participant) = (definition.generation, context.sessions[sessionIndex].participant)
         presence.subscribed(
-            task.filter, task.presence, before: before, context.sessions[sessionIndex].participant,
-            generation: generation, channel: task.channel, &turn)
+            task.filter, task.presence, before: before, participant, generation: generation, channel: task.channel,
+            &turn)
         if task.responds {
-            requests.activateResponder(name, generation: generation, context.sessions[sessionIndex].participant, &turn)
+            requests.activateResponder(name, generation: generation, participant, &turn)
         } else {
-            requests.unregisterResponder(name, context.sessions[sessionIndex].participant, &turn)
+            requests.unregisterResponder(name, participant, &turn)
         }
         groupMembers.updateMembership(name, task.group, sessionIndex, &turn)
         if let page {
             feeds.followTopic(from: page, task, sessionIndex, topic, &turn)
             catchUp.continueReading(from: page, sessionIndex, topic, &turn)
-        } else if context.sessions[sessionIndex].feeds[topic] != nil {
+        } else if context.sessions[sessionIndex].feeds.contains(topic) {
             refresh(sessionIndex, topic, &turn)
         } else {
             feeds.follow(sessionIndex, topic, from: context.topics[topic].heads, &turn)
@@ -112,7 +113,7 @@ final class SubscriptionLifecycle {
 
     /// Returns the reason why a connection cannot have another subscription; nil if it can.
     func limitRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Refusal? {
-        if task.filter.exact == nil {
+        if task.filter.hasWildcard {
             let (user, quotas) = (context.sessions[sessionIndex].principal.user, context.subscriptions.quotas)
             if let refusal = context.sessions[sessionIndex].wildcards.refusal(of: task.filter, for: user, quotas) {
                 return refusal
@@ -123,13 +124,14 @@ final class SubscriptionLifecycle {
             return refusal
         }
         let limit = context.settings.connections.subscriptions
-        let current = context.sessions[sessionIndex].subscriptions
-        return current[task.filter] == nil && current.count >= limit ? .subscriptionLimit(limit) : nil
+        guard context.sessions[sessionIndex].subscriptions.count >= limit else { return nil }
+        return context.sessions[sessionIndex].subscriptions.contains(task.filter) ? nil : .subscriptionLimit(limit)
     }
 
     /// Registers a subscription. Returns the presence options of the subscription that it replaces.
     func register(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Command.PresenceOptions {
-        let old = context.sessions[sessionIndex].subscriptions[task.filter]?.occupancy ?? []
+        let isReplacing = context.sessions[sessionIndex].subscriptions.contains(task.filter)
+        let old = isReplacing ? context.sessions[sessionIndex].subscriptions[existing: task.filter].occupancy : []
         presence.changeOccupancy(
             task.filter, of: task.connection, at: context.sessions[sessionIndex].address, from: old,
             to: task.channel.occupancy, &turn)
@@ -137,8 +139,9 @@ final class SubscriptionLifecycle {
         // so that both count towards the limit on cursor entries. If only one kind counted, a client could use the
         // limit to find out whether a private topic exists.
         var pending: [TopicName: Cursor] = [:]
-        if task.filter.exact == nil, let cursors = task.since?.cursors {
-            pending = cursors.filter { task.filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
+        if task.filter.hasWildcard, let cursors = task.since?.cursors {
+            let filter = task.filter
+            pending = cursors.filter { filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
         }
         guard
             let replaced = context.subscriptions.insert(
@@ -351,7 +354,7 @@ final class SubscriptionLifecycle {
         {
             requests.unregisterResponder(name, context.sessions[sessionIndex].participant, &turn)
         }
-        if task.group != nil, let name = task.filter.exact,
+        if task.joinsGroup, let name = task.filter.exact,
             let sessionIndex = context.sessions.index(of: task.connection),
             context.sessions[sessionIndex].subscriptions[task.filter]?.isMember != true
         {

@@ -39,7 +39,7 @@ package struct Subscriptions {
         let selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
         var subscription = Session.Subscription(
             selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
-            responds: task.responds, isMember: task.group != nil, waitsForTopic: task.waitsForTopic,
+            responds: task.responds, isMember: task.joinsGroup, waitsForTopic: task.waitsForTopic,
             occupancy: task.channel.occupancy)
         subscription.pendingCursors = pendingCursors
         subscription.excessEntryCount = task.since?.excessEntryCount(in: task.filter) ?? 0
@@ -51,7 +51,7 @@ package struct Subscriptions {
             return replaced
         }
         insert(task.filter, of: task.connection)
-        if task.filter.exact == nil {
+        if task.filter.hasWildcard {
             let user = sessions[sessionIndex].principal.user
             sessions[sessionIndex].wildcards.insert(task.filter, for: user, &quotas)
         }
@@ -67,20 +67,20 @@ package struct Subscriptions {
         remove(filter, of: sessions[sessionIndex].connection)
         sessions[sessionIndex].pendingCursorEntries -= removed.cursorEntryCount
         sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
-        if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter, &quotas) }
+        if filter.hasWildcard { sessions[sessionIndex].wildcards.remove(filter, &quotas) }
         return removed
     }
 
     private mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {
         count += 1
-        guard filter.exact == nil else { return }
+        guard filter.hasWildcard else { return }
         wildcardCount += 1
         wildcards.edit(filter) { $0.append(connection) }
     }
 
     private mutating func remove(_ filter: TopicFilter, of connection: ConnectionID) {
         count -= 1
-        if filter.exact == nil {
+        if filter.hasWildcard {
             wildcardCount -= 1
             wildcards.edit(filter) { $0.remove(connection) }
         }
@@ -127,10 +127,10 @@ package struct Subscriptions {
 
     /// Updates `announcing`. `change` is 1 for a new task, and -1 for a task that has ended.
     private mutating func countAnnouncements(of task: SubscribeTask, change: Int) {
-        guard task.responds || task.group != nil, let name = task.filter.exact else { return }
+        guard task.responds || task.joinsGroup, let name = task.filter.exact else { return }
         var pending = announcing[name]?[task.connection] ?? PendingAnnouncements()
         if task.responds { pending.responders += change }
-        if task.group != nil { pending.members += change }
+        if task.joinsGroup { pending.members += change }
         announcing[name, default: [:]][task.connection] = pending.responders + pending.members > 0 ? pending : nil
         announcing[name]?.shrinkIfSparse()
         if announcing[name]?.isEmpty == true { announcing[name] = nil }

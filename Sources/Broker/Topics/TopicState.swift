@@ -28,7 +28,9 @@ package struct TopicState {
     var name: TopicName { definition.name }
 
     /// Builds a cursor from ``delivered``. This allocates memory.
-    var heads: Cursor { delivered.cursor }
+    ///
+    /// The getter is inlined because a call would copy the whole state.
+    @inline(__always) var heads: Cursor { delivered.cursor }
 
     init(_ definition: TopicDefinition, heads: Cursor, lastSequence: UInt64) {
         self.definition = definition

@@ -159,7 +159,7 @@ package struct Topics {
     /// - Returns: the id of the topic's list of such subscribers.
     package mutating func addToList(of topic: TopicIndex) -> ListID {
         self[topic].listedCount += 1
-        if let list = self[topic].list { return list }
+        if let list = states[topic.rawValue]!.list { return list }
         let list = freeLists.popLast() ?? ListID(index: listCount)
         if list.index == listCount { listCount += 1 }
         self[topic].list = list
@@ -199,21 +199,16 @@ package struct Topics {
         (buffered, bufferedBytes) = ([], 0)
     }
 
-    /// Like ``readDefinition(of:)``; nil if the topic was removed. It is `mutating` for the same reason as
-    /// ``indexWithoutCopying(of:)``.
-    mutating func readDefinition(ifKnown topic: TopicIndex) -> TopicDefinition? {
-        guard let own = states[topic.rawValue]?.definition else { return nil }
-        return own.name.isSystem ? readDefinition(of: self[topic]) : own
-    }
-
     /// Returns the topic definition that decides who may read a topic. Normally, this is the topic's own definition.
     ///
     /// A dead-letter topic holds the failed messages of another topic, its source. It uses the source's current
     /// definition, so that permission changes apply to both topics. If the source was deleted or recreated, only the
     /// owner of the dead-letter topic may read the failed messages.
-    func readDefinition(of state: TopicState) -> TopicDefinition {
-        let own = state.definition
-        guard let name = state.name.deadLetterSource else { return own }
+    func readDefinition(of state: TopicState) -> TopicDefinition { readDefinition(for: state.definition) }
+
+    /// Like ``readDefinition(of:)``, for the topic whose definition is `own`.
+    func readDefinition(for own: TopicDefinition) -> TopicDefinition {
+        guard let name = own.name.deadLetterSource else { return own }
         if let source = self[name]?.definition, own.keepsDeadLetters(of: source) { return source }
         return TopicDefinition(own, permission: .ownerOnly)
     }

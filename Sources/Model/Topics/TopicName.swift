@@ -190,6 +190,9 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         self.normalForm = normalForm
     }
 
+    /// Whether the filter has `+` or `#`. This is much faster than comparing ``exact`` with nil, which copies the name.
+    package var hasWildcard: Bool { !levels.isEmpty }
+
     /// The topic name, if the filter has no wildcard.
     package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text, normalForm: normalForm) : nil }
 
