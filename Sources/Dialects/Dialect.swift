@@ -12,6 +12,9 @@ package protocol Dialect: AnyObject {
     /// The protocol's name in lists of connections and in traces.
     static var name: String { get }
 
+    /// This handler as a ``TranslatingDialect``; nil if it is not one. It replaces a cast with `as?`, which is slow.
+    var translator: (any TranslatingDialect)? { get }
+
     /// The format in which this connection receives events. Each message is encoded only once per format, and
     /// connections share the result.
     ///
@@ -134,6 +137,8 @@ package protocol Dialect: AnyObject {
 
 extension Dialect {
     package var name: String { Self.name }
+
+    package var translator: (any TranslatingDialect)? { nil }
 
     package var messageLimit: Int? { nil }
 

@@ -22,6 +22,8 @@ package protocol TranslatingDialect: Dialect {
 }
 
 extension TranslatingDialect {
+    package var translator: (any TranslatingDialect)? { self }
+
     package func requests(forBinary bytes: [UInt8]) -> [Request]? { nil }
 
     package func requestsAfterReply() -> [Request] { [] }

@@ -57,7 +57,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     var usage = RecentUsage()
 
     override init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
-        translator = dialect as? any TranslatingDialect
+        translator = dialect.translator
         if case .frame(_, let window) = form { self.window = window } else { window = nil }
         super.init(dialect: dialect, form: form, loop: loop, opening: opening)
     }
