@@ -35,6 +35,8 @@ package struct ConversationContext: Sendable {
         let mqtt: MQTTSettings
         /// When the node began to serve clients.
         let started: WallTime
+        /// How the node describes itself to each client of `/live`. It is encoded only once.
+        let liveFields: [UInt8]
 
         init(name: String, cluster: String, limits: SessionLimits?, mqtt: MQTTSettings, started: WallTime) {
             self.name = name
@@ -42,6 +44,7 @@ package struct ConversationContext: Sendable {
             self.limits = limits
             self.mqtt = mqtt
             self.started = started
+            liveFields = LiveNotices.fields(ofNode: name, cluster: cluster, limits: limits)
         }
     }
 }

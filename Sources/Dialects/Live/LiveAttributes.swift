@@ -57,10 +57,12 @@ struct LiveAttributes {
     /// Returns the topic names in the attribute `topicName`, or in its alias `topic` or `name`. The value can be `"a"`,
     /// `"a,b,c"` or `["a", "b"]`. Throws if there are more than `limit` names.
     func topicTexts(upTo limit: Int = Self.topicLimit) throws(Refusal) -> [String] {
-        let fields = try view.requestFields(["topicName", "topic", "name"])
+        let fields = try view.requestFields(Self.topicKeys)
         if let text = Self.singleTopic(fields[0], fields[1], fields[2]) { return [text] }
         return try topicTexts([fields[0], fields[1], fields[2]], upTo: limit)
     }
+
+    private static let topicKeys: [StaticString] = ["topicName", "topic", "name"]
 
     /// Like ``topicTexts(upTo:)``, but the caller passes the values of the attributes `topicName`, `topic` and `name`
     /// in `spellings`.
@@ -121,9 +123,7 @@ struct LiveAttributes {
 
     /// Returns all topics and wildcards that the message names. Throws if there are more than ``filterLimit``.
     func filters() throws(Refusal) -> [TopicFilter] {
-        var filters: [TopicFilter] = []
-        for text in try topicTexts(upTo: Self.filterLimit) { filters.append(try Self.filter(text)) }
-        return filters
+        try topicTexts(upTo: Self.filterLimit).map(Self.filter)
     }
 
     /// The maximum number of topics in one message, except in `subscribe` and `unsubscribe`.

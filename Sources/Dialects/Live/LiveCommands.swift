@@ -71,10 +71,20 @@ package enum LiveCommands {
         }
     }
 
+    /// All attributes that `subscribe` reads, except the topic.
+    private static let subscribeOptions: [StaticString] = [
+        "filters", "since", "presence", "respond", "snapshot", "group", "ack", "ackTimeout",
+    ]
+
     private static func subscribe(_ attributes: LiveAttributes) throws(Refusal) -> Command {
+        let filters = try attributes.filters()
+        // Most requests have no options. One pass over the attributes shows that, and saves a pass for each option.
+        if let options = try? attributes.view.fields(subscribeOptions), !options.hasValue(from: 0) {
+            return .subscribe(Command.Subscribe(filters: filters))
+        }
         return .subscribe(
             Command.Subscribe(
-                filters: try attributes.filters(), conditions: try conditions(attributes),
+                filters: filters, conditions: try conditions(attributes),
                 since: try LiveCursors.since(attributes),
                 presence: try attributes.bool("presence") ? .member : .none,
                 responds: try attributes.bool("respond"),

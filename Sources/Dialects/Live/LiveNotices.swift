@@ -10,34 +10,45 @@ enum LiveNotices {
         authenticateWithin limit: Duration?,
         _ variant: LiveConversation.Variant
     ) -> [UInt8] {
-        var data = JSONWriter(reservingCapacity: 256)
-        data.beginObject()
-        write(principal, to: &data)
-        data.verbatim(#","sessionId":"#)
-        data.string(session)
-        data.verbatim(#","node":"#)
-        data.string(node.name)
-        data.verbatim(#","cluster":"#)
-        data.string(node.cluster)
-        if let limits = node.limits {
-            data.verbatim(#","limits":{"messageBytes":"#)
-            data.integer(Int64(limits.messageBytes))
-            data.verbatim(#","subscriptions":"#)
-            data.integer(Int64(limits.subscriptions))
-            data.endObject()
+        func writeData(to writer: inout JSONWriter) {
+            writer.beginObject()
+            write(principal, to: &writer)
+            writer.verbatim(#","sessionId":"#)
+            writer.string(session)
+            writer.raw(node.liveFields)
+            if let limit {
+                writer.key("authenticateWithinMs")
+                writer.integer(limit.milliseconds)
+            }
+            writer.endObject()
         }
-        if let limit {
-            data.key("authenticateWithinMs")
-            data.integer(limit.milliseconds)
-        }
-        data.endObject()
-        var writer = JSONWriter(reservingCapacity: data.bytes.count + 64)
+        var writer = JSONWriter(reservingCapacity: 256 + node.liveFields.count)
         writer.beginObject(verbatim: #"{"type":"session","status":"open","data":"#)
         switch variant {
-        case .plain, .compact: writer.raw(data.bytes)
-        case .base64: writer.string(base64Encode(data.bytes))
+        case .plain, .compact: writeData(to: &writer)
+        case .base64:
+            var data = JSONWriter()
+            writeData(to: &data)
+            writer.string(base64Encode(data.bytes))
         }
         writer.endObject()
+        return writer.bytes
+    }
+
+    /// Encodes the fields of the first message that are the same for all sessions. The result has no enclosing braces.
+    static func fields(ofNode name: String, cluster: String, limits: SessionLimits?) -> [UInt8] {
+        var writer = JSONWriter()
+        writer.key("node")
+        writer.string(name)
+        writer.key("cluster")
+        writer.string(cluster)
+        if let limits {
+            writer.verbatim(#","limits":{"messageBytes":"#)
+            writer.integer(Int64(limits.messageBytes))
+            writer.verbatim(#","subscriptions":"#)
+            writer.integer(Int64(limits.subscriptions))
+            writer.endObject()
+        }
         return writer.bytes
     }
 
