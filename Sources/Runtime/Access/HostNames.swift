@@ -10,6 +10,7 @@ import Model
 /// container through the host's IP address and a published port.
 package struct HostNames: Sendable {
     private let names: Set<String>
+    private let acceptsAll: Bool
 
     /// Accepts every name; for nodes behind a proxy that checks `Host` itself.
     package static let all = HostNames(["*"])
@@ -17,6 +18,7 @@ package struct HostNames: Sendable {
     /// - Parameter names: host names or origins, case-insensitive; `*` accepts every name.
     package init(_ names: some Sequence<String>) {
         self.names = Set(names.map(Self.canonical))
+        acceptsAll = self.names.contains("*")
     }
 
     /// Whether a request with this `Host` header is accepted. The host must be one of the configured names, an IP
@@ -25,7 +27,7 @@ package struct HostNames: Sendable {
     /// A request without the header is accepted too. It cannot come from a browser, because browsers always send
     /// `Host`.
     package func contains(_ host: String?) -> Bool {
-        guard let host, !host.isEmpty, !names.contains("*") else { return true }
+        guard let host, !host.isEmpty, !acceptsAll else { return true }
         let name = Self.canonical(host)
         return NetworkAddress(name) != nil || name == "localhost" || name.hasSuffix(".localhost")
             || names.contains(name)

@@ -96,7 +96,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         }
         guard opening.principal != nil else { return }
         let requests = dialect.initialRequests()
-        isOutputHeld = !requests.isEmpty
+        guard !requests.isEmpty else { return }
+        isOutputHeld = true
         submitDialectRequests(requests.map { (connection, $0) })
     }
 

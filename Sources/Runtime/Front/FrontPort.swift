@@ -4,7 +4,9 @@ import Model
 import NIOCore
 
 /// Lets other threads run code on an event loop. The calls run in the order in which they were made.
-package struct FrontPort: Sendable {
+///
+/// This is a class because a struct with so many references is slow to copy.
+package final class FrontPort: Sendable {
     /// The loop's index.
     let index: Int
     package let eventLoop: any EventLoop
@@ -24,6 +26,12 @@ package struct FrontPort: Sendable {
     let presence = PresenceBacklog()
     let fence = DeliveryFence()
 
+    private init(index: Int, eventLoop: any EventLoop) {
+        self.index = index
+        self.eventLoop = eventLoop
+        loop = NIOLoopBoundBox(nil, eventLoop: eventLoop)
+    }
+
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
     package static func start(
         loop index: Int, on eventLoop: any EventLoop, settings: FrontSettings, shardSettings: ShardSettings,
@@ -31,7 +39,7 @@ package struct FrontPort: Sendable {
         logger: Logger
     ) throws -> FrontPort {
         let poller = try SocketPoller(on: eventLoop)
-        let port = FrontPort(index: index, eventLoop: eventLoop, loop: NIOLoopBoundBox(nil, eventLoop: eventLoop))
+        let port = FrontPort(index: index, eventLoop: eventLoop)
         let start = services.register(port, loop: index)
         port.fence.follow(start.lastSequence)
         let loop = FrontLoop(

@@ -45,10 +45,8 @@ struct UpgradeNegotiator {
             guard head.method == "GET", let open = DialectTable.stream(forPath: path) else { return nil }
             return UpgradeRequest(head: head, endpoint: .stream(open))
         }
-        let query = head.query
-        guard
-            let endpoint = DialectTable.endpoint(atPath: path, query: query, testEndpoints: loop.settings.testEndpoints)
-        else {
+        let testEndpoints = loop.settings.testEndpoints
+        guard let endpoint = DialectTable.endpoint(atPath: path, query: head.query, testEndpoints: testEndpoints) else {
             return nil
         }
         return UpgradeRequest(head: head, endpoint: .webSocket(endpoint))
@@ -78,9 +76,7 @@ struct UpgradeNegotiator {
         case .success(let accepted): acceptance = accepted
         }
         if let refusal = admission(of: head) { return refusal }
-        var context = conversationContext(head)
-        context.subprotocol = acceptance.subprotocol
-        let dialect = endpoint.open(context)
+        let dialect = endpoint.open(conversationContext(head, subprotocol: acceptance.subprotocol))
         switch dialect.principal(given: principal(head)) {
         case .success(let principal): return accept(head, dialect, acceptance, principal)
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
@@ -159,9 +155,11 @@ struct UpgradeNegotiator {
         return SocketConnection(dialect: dialect, form: .unframed(dialect.encoding), loop: loop, opening: opening)
     }
 
-    private func conversationContext(_ head: RequestHead) -> ConversationContext {
+    private func conversationContext(_ head: RequestHead, subprotocol: String? = nil) -> ConversationContext {
         var context = shared.conversation
-        context.isOriginAllowed = loop.authentication.allows(origin: head.pageOrigin, host: head.fields["Host"])
+        context.subprotocol = subprotocol
+        context.isOriginAllowed =
+            head.pageOrigin.map { loop.authentication.allows(origin: $0, host: head.fields["Host"]) } ?? true
         return context
     }
 
@@ -196,14 +194,12 @@ struct UpgradeNegotiator {
         _ head: RequestHead, _ dialect: any Dialect, _ acceptance: Handshake.Acceptance, _ principal: Principal?,
         telling refusal: Refusal? = nil
     ) -> Decision {
-        let (address, isConsole) = (clientAddress(head), head.isFromConsole)
-        return .accept { [loop, isSecure] in
+        let opening = ClientOpening(
+            principal: principal, greeting: ByteBuffer(bytes: acceptance.response), refusal: refusal,
+            isSecure: isSecure, address: clientAddress(head))
+        return .accept { [loop, deflate = acceptance.deflate, isConsole = head.isFromConsole] in
             loop.counters[.upgraded] += 1
-            let connection = WebSocketConnection(
-                dialect: dialect, loop: loop, deflate: acceptance.deflate,
-                opening: ClientOpening(
-                    principal: principal, greeting: ByteBuffer(bytes: acceptance.response), refusal: refusal,
-                    isSecure: isSecure, address: address))
+            let connection = WebSocketConnection(dialect: dialect, loop: loop, deflate: deflate, opening: opening)
             connection.isConsole = isConsole
             return connection
         }

@@ -20,9 +20,10 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
     package init?(_ text: String) {
         var four = in_addr()
         var six = in6_addr()
-        if inet_pton(AF_INET, text, &four) == 1 {
+        // Passing a short string directly to a C function would copy it to the heap.
+        if text.withCString({ inet_pton(AF_INET, $0, &four) }) == 1 {
             self.init(four)
-        } else if inet_pton(AF_INET6, text, &six) == 1 {
+        } else if text.withCString({ inet_pton(AF_INET6, $0, &six) }) == 1 {
             self.init(six)
         } else {
             return nil
