@@ -71,7 +71,7 @@ package enum LiveCommands {
         }
     }
 
-    /// All attributes that `subscribe` reads, except the topic.
+    /// All attributes that `subscribe` reads, except the topic. An attribute that is missing here would be ignored.
     private static let subscribeOptions: [StaticString] = [
         "filters", "since", "presence", "respond", "snapshot", "group", "ack", "ackTimeout",
     ]
