@@ -112,7 +112,9 @@ struct MessageAssemblerTests {
         for count in 1...100_000 {
             assembler.feed(frame(.continuation, isFinal: false, "x"), into: &outcome)
             rooms.insert(assembler.bufferedByteCount)
-            #expect(assembler.bufferedByteCount <= count + count / 4 + 64)
+            // The allocator rounds a request up to its next size class, which can add another quarter.
+            let requested = count + count / 4 + 64
+            #expect(assembler.bufferedByteCount <= requested + requested / 4)
         }
         #expect(rooms.count < 100 && outcome == Outcome())
     }
