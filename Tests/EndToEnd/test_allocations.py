@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bystanders import memory
-from cluster import BINARY, Cluster
+from cluster import BINARY, Cluster, eventually
 
 HERE = Path(__file__).resolve().parent / "allocations"
 THRESHOLDS = json.loads((HERE / "thresholds.json").read_text())
@@ -97,9 +97,10 @@ def test_allocations_for_each_publish_and_delivery_stay_below_the_thresholds(cou
     raise AssertionError(f"allocations: {tries}; thresholds: {limit}")
 
 
-def growth_per_connection(node, measure):
-    """How much `measure()` grows for each client that connects and subscribes. It is measured before the clients
-    disconnect."""
+@contextmanager
+def idle_connections(node, measure):
+    """Keeps clients connected and subscribed. Yields a function that returns how much `measure()` has grown for each
+    of them."""
     command = [str(BINARY), "bench", "idle", "--url", node.url, "--subscribers", str(CONNECTIONS), "--at-once", "128",
                "--seconds", "300"]  # fmt: skip
     # The first connection initializes the libraries.
@@ -109,28 +110,25 @@ def growth_per_connection(node, measure):
         try:
             # The client prints its first line when all are subscribed.
             assert client.stdout.readline()
-            growth = (measure() - before) / CONNECTIONS
+            yield lambda: (measure() - before) / CONNECTIONS
             assert node.metric("roost_subscriptions") >= CONNECTIONS
         finally:
             client.kill()
-    print(f"{growth:.1f} per connection")
-    return growth
 
 
 def test_allocations_for_each_connection_stay_below_the_threshold(counted):
-    assert growth_per_connection(*counted) <= THRESHOLDS["connection"]["allocations"]
+    with idle_connections(*counted) as growth:
+        print(f"{growth():.1f} per connection")
+        assert growth() <= THRESHOLDS["connection"]["allocations"]
 
 
 def test_the_memory_of_an_idle_connection_stays_below_the_threshold(monkeypatch):
     monkeypatch.setenv("ROOST_LOOPS", "1")
-    tries = []
-    for _ in range(TRIES):
-        # A new node has no freed memory that the connections could reuse.
-        with Cluster(1) as cluster:
-            tries.append(growth_per_connection(cluster[0], partial(memory, cluster[0])))
-        if tries[-1] <= THRESHOLDS["connection"]["idleBytes"]:
-            return
-    raise AssertionError(f"bytes per connection: {tries}; threshold: {THRESHOLDS['connection']['idleBytes']}")
+    limit = THRESHOLDS["connection"]["idleBytes"]
+    # A new node has no freed memory that the connections could reuse.
+    with Cluster(1) as cluster, idle_connections(cluster[0], partial(memory, cluster[0])) as growth:
+        # The node's tables grow while the clients connect. The allocator returns the old ones a moment later.
+        eventually(f"each connection uses at most {limit} bytes", lambda: growth() <= limit)
 
 
 def test_allocations_are_counted(counted):
