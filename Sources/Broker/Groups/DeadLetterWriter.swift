@@ -33,14 +33,14 @@ final class DeadLetterWriter {
         guard context.topics[key.topic]?.definition.generation == message.generation else { return .dropped }
         // The same dead letter can be written twice, after a crash or when another node takes over. The message id
         // lets the broker recognize the duplicate.
-        var draft = Draft(
-            topic: letters.name, event: "dead-letter", key: message.key, publisher: "", source: "",
+        // Another event loop may be deleting and recreating the dead-letter topic right now. The dead letter must not
+        // end up in the new topic, so it is marked with the generation of the current topic.
+        let draft = Draft(
+            topic: letters.name, generation: letters.generation, event: "dead-letter", key: message.key, publisher: "",
+            source: "",
             messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= context.settings.textBytes
                 ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
             payload: Self.letter(key, work, message), isAwaited: false)
-        // Another event loop may be deleting and recreating the dead-letter topic right now. The dead letter must not
-        // end up in the new topic, so it is marked with the generation of the current topic.
-        draft.generation = letters.generation
         switch context.ledger.publish([draft]).first {
         case .failure(.unavailable)?: return .refused
         case .failure?: return .failed

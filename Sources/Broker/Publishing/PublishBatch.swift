@@ -32,6 +32,13 @@ package struct PublishBatch {
         }
     }
 
+    /// Adds a publish that is refused.
+    mutating func refuse(_ entry: Entry, _ refusal: Refusal) {
+        var entry = entry
+        entry.refusal = refusal
+        entries.append(entry)
+    }
+
     /// The maximum number of requests for which an array reserves memory in advance. It avoids waste, because a batch
     /// may turn out to be much smaller than expected.
     package static var reservationLimit: Int { 128 }

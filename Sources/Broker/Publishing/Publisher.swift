@@ -38,10 +38,12 @@ final class Publisher {
         }
         var level = publish.acknowledgement
         if publish.acceptsMemoryTopic, level.waits, definition?.durability == .memory { level = .accepted }
-        let entry = PublishBatch.Entry(
-            connection: context.sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
-            acknowledgement: level, refusal: refusal)
-        guard case .none = refusal else { return batch.entries.append(entry) }
+        let connection = context.sessions[sessionIndex].connection
+        var entry: PublishBatch.Entry {
+            PublishBatch.Entry(
+                connection: connection, reference: reference, topic: publish.topic, acknowledgement: level)
+        }
+        if let refusal { return batch.refuse(entry, refusal) }
         // Only a message with headers can be retained, and only a system topic can get the report of a schedule.
         guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
             return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
@@ -65,19 +67,15 @@ final class Publisher {
                 let (message, draft) = try validator.draftRow(
                     publish, definition, context.sessions[sessionIndex].principal)
                 (publish.key, publish.payload, row) = (message.key, message.payload, draft)
-            } catch {
-                entry.refusal = error
-                return batch.entries.append(entry)
-            }
+            } catch { return batch.refuse(entry, error) }
         }
         var draft = draft(of: publish, to: definition, entry.acknowledgement, row: row, sessionIndex)
         if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
-            draft.governingTopics = ScheduleReport.audience(of: draft.payload)?.topics ?? []
+            draft = draft.with(governingTopics: ScheduleReport.audience(of: draft.payload)?.topics)
         }
         let heldBytes = row == nil ? 0 : draft.size + entry.reference.pendingBytes
         let hasRoom = row == nil || rowDeletions.hasRoom(for: draft, heldBytes: heldBytes)
-        entry.refusal = hasRoom ? retained.retain(draft) : .rateLimited
-        guard entry.refusal == nil else { return batch.entries.append(entry) }
+        if let refusal = hasRoom ? retained.retain(draft) : .rateLimited { return batch.refuse(entry, refusal) }
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
         if waitsForRow || entry.acknowledgement.waits { context.sessions[sessionIndex].deferReply() }
         if waitsForRow {
@@ -91,7 +89,6 @@ final class Publisher {
         }
     }
 
-    @inline(never)
     private func draft(
         of publish: Command.Publish, to definition: TopicDefinition?, _ level: Acknowledgement, row: RowDraft? = nil,
         _ sessionIndex: SessionIndex
@@ -115,7 +112,9 @@ final class Publisher {
         precondition(results.count == batch.drafts.count, "a sequencer answers every draft")
         if monitoring.isTracing { monitoring.trace(batch, results, &turn) }
         var next = 0
-        for entry in batch.entries {
+        // Removing the entries is cheaper than iterating over them, which would copy each one.
+        batch.entries.reverse()
+        while let entry = batch.entries.popLast() {
             if let refusal = entry.refusal {
                 turn.refuse(refusal, entry.connection, entry.reference)
                 continue

@@ -55,13 +55,11 @@ package struct RetainedMessage: Sendable {
         content.lengthPrefixed(draft.payload)
         let headers =
             [MessageHeader(name: contentHeader, value: content.bytes)] + metadata.headers.filter { $0 != marker }
-        var row = Draft(
+        return Draft(
             topic: .retained, event: "", key: draft.topic.text, publisher: draft.publisher, source: draft.source,
             messageID: draft.messageID, timeToLive: nil, payload: Array("{\"bytes\":\(draft.payload.count)}".utf8),
             needsOwnRecord: draft.needsOwnRecord, isAwaited: draft.isAwaited, row: unrestricted,
-            metadata: MessageMetadata(contentType: .json, headers: headers))
-        row.governingTopics = [draft.topic]
-        return row
+            metadata: MessageMetadata(contentType: .json, headers: headers), governingTopics: [draft.topic])
     }
 
     static func deletion(of topic: TopicName) -> Draft {

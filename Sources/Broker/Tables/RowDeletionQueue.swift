@@ -63,7 +63,9 @@ struct RowDeletionQueue {
     /// - Returns: whether a deletion was waiting for this read.
     mutating func found(_ row: FormerRow?, by id: ReadID) -> Bool {
         guard let index = items.firstIndex(where: { $0.state == .reading(id) }) else { return false }
-        items[index].draft.row?.former = row
+        var deletion = items[index].draft.row
+        deletion?.former = row
+        items[index].draft = items[index].draft.with(row: deletion)
         items[index].state = .ready
         return true
     }

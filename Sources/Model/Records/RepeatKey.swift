@@ -11,7 +11,7 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
 
     /// - Parameter event: the message's event name. Pass nil for a table row, because the node chooses a row's event
     ///   name, and the key must depend only on what the publisher sent.
-    private init(
+    init(
         topic: TopicName, publisher: String, source: String, messageID: String, event: String?, key: String?,
         payload: [UInt8]
     ) {
@@ -65,13 +65,5 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
         self.init(
             topic: message.topic, publisher: message.publisher, source: message.source, messageID: messageID,
             event: message.row == nil ? message.event : nil, key: message.key, payload: message.payload)
-    }
-
-    /// Returns nil for a message without an id.
-    package init?(_ draft: Draft) {
-        guard let messageID = draft.messageID else { return nil }
-        self.init(
-            topic: draft.topic, publisher: draft.publisher, source: draft.source, messageID: messageID,
-            event: draft.row == nil ? draft.event : nil, key: draft.key, payload: draft.payload)
     }
 }

@@ -77,8 +77,8 @@ package struct Sequenced: Sendable {
     }
 }
 
-/// A message that a publisher wants to publish.
-package struct Draft: Sendable {
+/// A message that a publisher wants to publish. It is an immutable object, so passing it on does not copy its fields.
+package final class Draft: Sendable {
     package let topic: TopicName
     package let event: String
     package let key: String?
@@ -98,20 +98,21 @@ package struct Draft: Sendable {
     package let isAwaited: Bool
     /// The generation that the topic had when the publisher's permission was checked; nil to accept any generation. The
     /// message is refused if the topic now has a different generation.
-    package var generation: UInt32?
+    package let generation: UInt32?
     /// Additional topics whose permissions decide who may read the message. The node sends the current settings of
     /// these topics to a peer before it sends the message.
-    package var governingTopics: [TopicName] = []
+    package let governingTopics: [TopicName]
     /// The row data if the topic is a table; nil otherwise.
-    package var row: RowDraft?
+    package let row: RowDraft?
     /// The key by which duplicates are recognized; nil if the message has no id. It is computed in advance, so that the
     /// work is not done while the sequencer's lock is held.
-    package private(set) var repeatKey: RepeatKey?
+    package let repeatKey: RepeatKey?
 
     package init(
         topic: TopicName, generation: UInt32? = nil, event: String, key: String?, publisher: String, source: String,
         messageID: String?, timeToLive: Duration?, payload: [UInt8], needsOwnRecord: Bool = false,
-        isAwaited: Bool = true, row: RowDraft? = nil, metadata: MessageMetadata? = nil
+        isAwaited: Bool = true, row: RowDraft? = nil, metadata: MessageMetadata? = nil,
+        governingTopics: [TopicName] = []
     ) {
         self.topic = topic
         self.generation = generation
@@ -126,7 +127,21 @@ package struct Draft: Sendable {
         self.isAwaited = isAwaited
         self.row = row
         self.metadata = metadata
-        if messageID != nil { repeatKey = RepeatKey(self) }
+        self.governingTopics = governingTopics
+        repeatKey = messageID.map {
+            RepeatKey(
+                topic: topic, publisher: publisher, source: source, messageID: $0, event: row == nil ? event : nil,
+                key: key, payload: payload)
+        }
+    }
+
+    /// Returns a copy with other values. An argument that is nil keeps the current value.
+    package func with(generation: UInt32? = nil, row: RowDraft? = nil, governingTopics: [TopicName]? = nil) -> Draft {
+        Draft(
+            topic: topic, generation: generation ?? self.generation, event: event, key: key, publisher: publisher,
+            source: source, messageID: messageID, timeToLive: timeToLive, payload: payload,
+            needsOwnRecord: needsOwnRecord, isAwaited: isAwaited, row: row ?? self.row, metadata: metadata,
+            governingTopics: governingTopics ?? self.governingTopics)
     }
 
     /// The size of the payload and the headers in bytes.

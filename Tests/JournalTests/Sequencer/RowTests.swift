@@ -84,9 +84,10 @@ struct RowTests {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
         let (ann, all) = (RowReaders(users: ["ann"], groups: []), RowDraft.Readers.changed(nil))
         func end(after row: Record, readers: RowDraft.Readers = .kept) throws -> Message? {
-            var draft = draft("a", "null", readers: readers)
-            draft.row?.former = FormerRow(row)
-            _ = try sequencer.publish(draft, at: wall, into: &batch).get()
+            let draft = draft("a", "null", readers: readers)
+            var deletion = draft.row
+            deletion?.former = FormerRow(row)
+            _ = try sequencer.publish(draft.with(row: deletion), at: wall, into: &batch).get()
             return batch.last?.record.message
         }
         _ = try sequencer.publish(draft("a", "1", readers: .changed(ann)), at: wall, into: &batch).get()

@@ -49,12 +49,9 @@ struct SequencerTests {
     @Test("refuses a message that was allowed for another generation of the topic")
     func otherGeneration() throws {
         var (sequencer, batch) = try sequencer()
-        var draft = draft()
-        draft.generation = 2
-        _ = sequencer.publish(draft, at: wall, into: &batch)
+        _ = sequencer.publish(draft().with(generation: 2), at: wall, into: &batch)
         #expect(batch.count == 1)
-        draft.generation = 1
-        _ = try sequencer.publish(draft, at: wall, into: &batch).get()
+        _ = try sequencer.publish(draft().with(generation: 1), at: wall, into: &batch).get()
     }
 
     private func message(
@@ -363,7 +360,7 @@ struct MessageIDTests {
     func restart() throws {
         func recent(_ id: String, _ milliseconds: Int64) -> RecentMessage {
             RecentMessage(
-                key: RepeatKey(draft(id))!, partition: Partition(origin: peer, generation: 1), offset: 1,
+                key: draft(id).repeatKey!, partition: Partition(origin: peer, generation: 1), offset: 1,
                 time: HybridTime(milliseconds: UInt64(start + milliseconds)))
         }
         var recovered = Recovered()

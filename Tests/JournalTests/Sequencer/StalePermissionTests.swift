@@ -42,10 +42,9 @@ struct StalePermissionTests {
         }
 
         mutating func publish(to name: TopicName, governedBy others: [TopicName] = []) throws {
-            var draft = Draft(
+            let draft = Draft(
                 topic: name, event: "new-message", key: nil, publisher: "ann", source: "s", messageID: nil,
-                timeToLive: nil, payload: [49])
-            draft.governingTopics = others
+                timeToLive: nil, payload: [49], governingTopics: others)
             _ = try sequencer.publish(draft, at: wall, into: &batch).get()
         }
     }

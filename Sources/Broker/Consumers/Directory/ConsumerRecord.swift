@@ -130,8 +130,7 @@ package struct StoredWill: Sendable {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
         // Publish the will message even if there is no room to store it as the retained message.
         if draft.isRetained { _ = ledger.retain(draft, generation: generation) }
-        var draft = draft
-        draft.generation = generation
+        let draft = draft.with(generation: generation)
         for case .failure(.unavailable(let reason)) in ledger.publish([draft]) { throw .unavailable(reason) }
     }
 }
