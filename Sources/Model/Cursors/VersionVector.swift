@@ -41,6 +41,7 @@ package struct VersionVector: Equatable, Sendable {
     }
 
     /// The index of an origin, or the index at which to insert it.
+    @inline(__always)
     private func search(_ origin: Origin) -> (index: Int, isKnown: Bool) {
         var (low, high) = (0, origins.count)
         while low < high {
