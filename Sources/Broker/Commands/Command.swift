@@ -5,7 +5,7 @@ import Model
 package enum Command: Sendable {
     indirect case subscribe(Subscribe)
     case unsubscribe([TopicFilter])
-    indirect case publish(Publish)
+    case publish(Publish)
     indirect case createTopic(CreateTopic)
     case destroyTopic(TopicName)
     indirect case listTopics(ListTopics)
@@ -155,40 +155,6 @@ package enum Command: Sendable {
         case headers(HeaderCondition)
     }
 
-    package struct Publish: Sendable {
-        package var topic: TopicName
-        /// The message's content as raw bytes. The protocol must have checked that the bytes match ``contentType``.
-        package var payload: [UInt8]
-        package var contentType = ContentType.json
-        /// The message's headers, at most ``MessageMetadata/headerLimit``. Their size counts towards the size limit of
-        /// the message.
-        package var headers: [MessageHeader] = []
-        /// The id of a session that must not receive the message, whichever node it is on. The session can still get
-        /// the message from history or through a queue group.
-        package var excludedSession: String?
-        package var event: String
-        package var key: String?
-        package var messageID: String?
-        package var acknowledgement: Acknowledgement
-        /// Decides what happens if the publisher asks for the ack `stored` or `replicated`, but the topic is kept only
-        /// in memory. If true, the publisher gets the ack `accepted` instead. If false, the message is refused.
-        package var acceptsMemoryTopic = false
-        package var timeToLive: Duration?
-        /// If set, a missing topic is created with these settings, provided that the session may create it.
-        package var createsTopic: TopicDefaults?
-        /// Who can read the table row that this message writes.
-        package var readers = RowDraft.Readers.kept
-        /// Whether the client copied this table row from an external database. If so, the message's source is
-        /// `database`.
-        package var isFromDatabase = false
-        /// The name that the message shows as its publisher; nil for the session's user. Only the node can set this
-        /// name. Clients cannot.
-        package var publisher: String?
-        /// The creation time of the schedule that publishes this message; nil if the message is not from a schedule.
-        /// The message is refused if, after that time, the topic was deleted and created again with a different owner.
-        package var scheduledAt: HybridTime?
-    }
-
     /// A request to one of a topic's responders.
     package struct Ask: Sendable {
         package var topic: TopicName
@@ -319,16 +285,4 @@ package enum Acknowledgement: String, Sendable {
     case stored
     /// The message is synced to the disks of a majority of the replicas.
     case replicated
-}
-
-extension Command.Publish {
-    package init(
-        topic: TopicName, payload: [UInt8], event: String = "new-message", key: String? = nil, messageID: String? = nil,
-        acknowledgement: Acknowledgement = .accepted, timeToLive: Duration? = nil
-    ) {
-        // Call the memberwise initializer. If the properties are assigned one by one, Swift 6.3 copies the whole value.
-        self.init(
-            topic: topic, payload: payload, contentType: .json, event: event, key: key, messageID: messageID,
-            acknowledgement: acknowledgement, timeToLive: timeToLive)
-    }
 }

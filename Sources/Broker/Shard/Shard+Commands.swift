@@ -27,23 +27,31 @@ extension Shard {
         var publishes = PublishBatch()
         var count = 0
         var hasToken = false
-        for (connection, request) in requests {
-            if mayStopEarly, context.ledger.hasTopicChangeBacklog, mayChangeTopic(request.command) { break }
+        // Most requests are publishes that can run at once. Read only their fields, because copying a whole request
+        // costs as much as checking it.
+        for index in requests.indices {
+            let (connection, command) = (requests[index].connection, requests[index].request.command)
+            if mayStopEarly, context.ledger.hasTopicChangeBacklog, mayChangeTopic(command) { break }
             guard let sessionIndex = context.sessions.index(of: connection) else {
                 count += 1
                 continue
             }
-            if case .publish = request.command {
+            if case .publish(let publish) = command {
                 if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
-                if stageIfReady(request, of: connection, sessionIndex, &publishes, &turn) {
+                // A publish needs no preparation if its topic is known and there is no delivery backlog.
+                if !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
                     count += 1
+                    chargeRequest(of: connection, &turn)
+                    publisher.stage(
+                        publish, to: topic, requests[index].request.reference, sessionIndex, &publishes, &turn)
                     continue
                 }
             } else {
                 // Verifying a token can take a millisecond, so a second token waits for the next call.
-                if mayStopEarly, case .authenticate = request.command, exchange(&hasToken, with: true) { break }
+                if mayStopEarly, case .authenticate = command, exchange(&hasToken, with: true) { break }
                 publisher.sequence(&publishes, &turn)
             }
+            let request = requests[index].request
             if !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
                 if mayStopEarly { break }
                 publisher.sequence(&publishes, &turn)
@@ -61,23 +69,6 @@ extension Shard {
         }
         publisher.sequence(&publishes, &turn)
         return count
-    }
-
-    /// Stages a publish that needs no preparation, because its topic is known and there is no delivery backlog. Returns
-    /// false, and does nothing, for any other request.
-    ///
-    /// If this method is inlined, the compiler copies the publish instead of borrowing it from the request.
-    @inline(never)
-    private func stageIfReady(
-        _ request: Request, of connection: ConnectionID, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch,
-        _ turn: inout Turn
-    ) -> Bool {
-        guard case .publish(let publish) = request.command, !deliverer.isBehind,
-            let topic = context.topics.indexWithoutCopying(of: publish.topic)
-        else { return false }
-        chargeRequest(of: connection, &turn)
-        publisher.stage(publish, to: topic, request.reference, sessionIndex, &batch, &turn)
-        return true
     }
 
     private func chargeRequest(of connection: ConnectionID, _ turn: inout Turn) {
