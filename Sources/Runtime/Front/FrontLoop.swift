@@ -727,10 +727,10 @@ package final class FrontLoop {
             while !effects.isEmpty {
                 var batch: [ShardEffect] = []
                 swap(&batch, &effects)
-                for effect in batch { execute(effect) }
-                guard effects.isEmpty, batch.capacity <= Self.keptEffects else { continue }
-                batch.removeAll(keepingCapacity: true)
-                swap(&batch, &effects)
+                // Removing the effects is cheaper than iterating over them, which would copy each one.
+                batch.reverse()
+                while let effect = batch.popLast() { execute(effect) }
+                if effects.isEmpty, batch.capacity <= Self.keptEffects { swap(&batch, &effects) }
             }
             if shard.awaitsStorage { shard.durable(through: port.storage.awaitMore(), into: &effects) }
             if shard.awaitsReplicas {
