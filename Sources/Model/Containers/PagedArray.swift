@@ -5,7 +5,9 @@
 /// ones. A paged array grows by adding a page.
 @usableFromInline
 package struct PagedArray<Element>: RandomAccessCollection, MutableCollection {
-    @inlinable static var pageSize: Int { 512 }
+    /// Slightly less than a power of two, which leaves room for the array's 32-byte header. With 256 elements, the
+    /// header would push a page into the allocator's next size class, which is up to a quarter larger.
+    @inlinable static var pageSize: Int { 252 }
 
     /// No page is empty, and all pages except the last one are full.
     @usableFromInline var pages: [[Element]]
