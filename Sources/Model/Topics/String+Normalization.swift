@@ -74,10 +74,14 @@ package struct NameHash: Hashable, Sendable {
 /// and sorting such names would block a thread for seconds. With this cache, each name is hashed only once, and names
 /// that are already normalized are sorted by their bytes.
 struct NormalForm: Sendable {
+    /// ``hash`` in the upper 31 bits, and ``isComposed`` in the lowest. A fifth byte would add 8 bytes to every value
+    /// that holds a name and a generation.
+    private let bits: UInt32
+
     /// The hash of the normalized text. It differs from process to process.
-    let hash: UInt32
+    var hash: UInt32 { bits >> 1 }
     /// Whether the original text was already normalized. Normalized texts can be compared byte by byte.
-    let isComposed: Bool
+    var isComposed: Bool { bits & 1 == 1 }
 
     init(of text: String) {
         var (text, hasher) = (text, Hasher())
@@ -86,13 +90,12 @@ struct NormalForm: Sendable {
             hasher.combine(bytes: UnsafeRawBufferPointer(bytes))
             return true
         }
-        if isASCII {
-            isComposed = true
-        } else {
+        var isComposed = true
+        if !isASCII {
             let composed = text.composedBytes
             composed.withUnsafeBytes { hasher.combine(bytes: $0) }
             isComposed = composed.elementsEqual(text.utf8)
         }
-        hash = UInt32(truncatingIfNeeded: hasher.finalize())
+        bits = UInt32(truncatingIfNeeded: hasher.finalize()) << 1 | (isComposed ? 1 : 0)
     }
 }

@@ -147,6 +147,9 @@ struct MessageIndexesTests {
         #expect(indexes.map(\.key) == [key])
     }
 
+    @Test("have keys of three words")
+    func keySize() { #expect(MemoryLayout<TopicGeneration>.stride == 24) }
+
     @Test("keep the full form for a single message that has an id or expires")
     mutating func notSingle() {
         indexes[key] = indexes.empty
