@@ -14,7 +14,13 @@ package final class TopicDefinition: Equatable, Sendable {
         case memory = 1
     }
 
-    // The small fields are ordered so that they need no padding.
+    /// Holds the groups and the retention in one word. Unlimited retention needs no memory.
+    private enum GroupsAndRetention {
+        case unlimited(groups: [String])
+        indirect case limited(groups: [String], Retention)
+    }
+
+    // The fields are ordered so that an instance takes 96 bytes. The allocator's next size is 112.
     package let name: TopicName
     package let kind: Kind
     package let durability: Durability
@@ -24,13 +30,9 @@ package final class TopicDefinition: Equatable, Sendable {
     /// it is deleted and created again, the new topic has generation 2.
     package let generation: UInt32
     private let permission: PermissionMask
-    /// nil if the retention is unlimited.
-    private let retention: Boxed<Retention>?
+    private let groupsAndRetention: GroupsAndRetention
     /// The topic's owner, by default the user who created it; empty for an anonymous user.
     package let owner: String
-    /// The creator's groups. Users in these groups get the group rights of the permission mask. At most
-    /// ``maximumGroups``.
-    package let groups: [String]
     package let created: HybridTime
     package let creator: Origin
     /// The maximum number of ``groups``. Records and checkpoints with more are rejected as invalid.
@@ -45,12 +47,12 @@ package final class TopicDefinition: Equatable, Sendable {
         self.kind = kind
         self.durability = durability
         self.owner = owner
-        self.groups = groups
         hasComposedNames = owner.isComposed && groups.allSatisfy(\.isComposed)
         self.created = created
         self.creator = creator
         permission = settings.permission
-        retention = settings.retention == .unlimited ? nil : Boxed(settings.retention)
+        groupsAndRetention =
+            settings.retention == .unlimited ? .unlimited(groups: groups) : .limited(groups: groups, settings.retention)
     }
 
     /// Copies a definition and replaces its permission mask. This is fast, because it does not normalize any names.
@@ -60,12 +62,23 @@ package final class TopicDefinition: Equatable, Sendable {
         kind = other.kind
         durability = other.durability
         owner = other.owner
-        groups = other.groups
         hasComposedNames = other.hasComposedNames
         created = other.created
         creator = other.creator
         self.permission = permission
-        retention = other.retention
+        groupsAndRetention = other.groupsAndRetention
+    }
+
+    /// The creator's groups. Users in these groups get the group rights of the permission mask. At most
+    /// ``maximumGroups``.
+    package var groups: [String] {
+        switch groupsAndRetention {
+        case .unlimited(let groups), .limited(let groups, _): groups
+        }
+    }
+
+    private var retention: Retention {
+        if case .limited(_, let retention) = groupsAndRetention { retention } else { .unlimited }
     }
 
     /// Whether `user`, a name from a token, is the topic's owner.
@@ -80,7 +93,7 @@ package final class TopicDefinition: Equatable, Sendable {
     }
 
     package var settings: TopicSettings {
-        TopicSettings(retention: retention?.value ?? .unlimited, permission: permission)
+        TopicSettings(retention: retention, permission: permission)
     }
 
     package static func == (left: TopicDefinition, right: TopicDefinition) -> Bool {
