@@ -2,6 +2,8 @@
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
+    /// ``payloadCount``, stored in the padding after ``slot``.
+    private let storedPayloadCount: UInt32
     /// The record's sequence number among the records with the same ``origin`` and ``slot``, starting at 1. It is 0 for
     /// messages of memory topics and for records from a snapshot.
     package let position: UInt64
@@ -18,7 +20,7 @@ package final class Record: Sendable {
     ///   ``Message/formerPayload`` and its access lists.
     /// - A topic creation: the topic's groups.
     /// - Any other record: 0.
-    package let payloadCount: Int
+    package var payloadCount: Int { Int(storedPayloadCount) }
 
     /// The content of a record. The rare cases are `indirect`, which keeps message records small.
     package enum Body: Sendable, Equatable {
@@ -46,7 +48,7 @@ package final class Record: Sendable {
         self.seen = seen
         self.body = body
         message = if case .message(let message) = body { message } else { nil }
-        payloadCount = body.memorySize
+        storedPayloadCount = UInt32(clamping: body.memorySize)
     }
 
     /// A copy of the record with another body.
@@ -82,16 +84,37 @@ package final class Message: Sendable, Equatable {
     package let source: String
     /// The publisher's own message id, used to recognize duplicates.
     package let messageID: String?
-    /// When the message expires; nil for never.
-    package let expiry: WallTime?
     /// The payload exactly as the publisher sent it. It is JSON only if ``contentType`` says so.
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
+    private let extras: Extras
+
+    /// The fields that most messages lack. The case for tables is `indirect`, so that a message takes only 160 bytes.
+    private enum Extras {
+        case plain
+        case expiring(WallTime)
+        indirect case table(RowVersion?, formerPayload: [UInt8]?, expiry: WallTime?)
+    }
+
+    /// When the message expires; nil for never.
+    package var expiry: WallTime? {
+        switch extras {
+        case .plain: nil
+        case .expiring(let expiry): expiry
+        case .table(_, _, let expiry): expiry
+        }
+    }
+
     /// The row data if the message belongs to a table; nil otherwise.
-    package let row: RowVersion?
+    package var row: RowVersion? {
+        if case .table(let row, _, _) = extras { row } else { nil }
+    }
+
     /// For a message that deletes a table row: the row's last value, if known. The value is sent to peers. It is never
     /// written to the log, because deleted data would then stay on disk for a long time.
-    package let formerPayload: [UInt8]?
+    package var formerPayload: [UInt8]? {
+        if case .table(_, let payload, _) = extras { payload } else { nil }
+    }
 
     package init(
         topic: TopicName, generation: UInt32, offset: UInt64, event: String, key: String?, publisher: String,
@@ -106,11 +129,15 @@ package final class Message: Sendable, Equatable {
         self.publisher = publisher
         self.source = source
         self.messageID = messageID
-        self.expiry = expiry
         self.payload = payload
-        self.row = row
-        self.formerPayload = formerPayload
         self.metadata = metadata
+        if row != nil || formerPayload != nil {
+            extras = .table(row, formerPayload: formerPayload, expiry: expiry)
+        } else if let expiry {
+            extras = .expiring(expiry)
+        } else {
+            extras = .plain
+        }
     }
 
     package var contentType: ContentType { metadata?.contentType ?? .json }
