@@ -45,6 +45,16 @@ struct PublishedTopicsTests {
         for name in ["a", "c"] { try topics.delete(name) }
         #expect(topics.names(after: position) == ["d", "b"])
     }
+
+    @Test("still finds its topics after it has removed the entries of deleted ones")
+    func compaction() throws {
+        var topics = PublishedTopics()
+        for name in ["a", "b", "c", "d", "e"] { try topics.publish(to: name) }
+        for name in ["a", "b", "c"] { try topics.delete(name) }
+        try topics.publish(to: "e")
+        try topics.delete("d")
+        #expect(topics.names() == ["e"])
+    }
 }
 
 @Suite("The pending changes to a peer's filters")

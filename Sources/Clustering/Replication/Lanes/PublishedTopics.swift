@@ -6,11 +6,11 @@ import Model
 /// The list can be read in several steps, even if topics are added or deleted in between. Its size is bounded by the
 /// maximum number of topics.
 package struct PublishedTopics {
-    /// The topics in ascending order of their numbers. Deleted topics may stay in this array for a while, but never
-    /// make up more than half of it.
-    private var entries: [(number: UInt64, name: TopicName)] = []
-    /// The number of each topic in `entries`. Deleted topics are left out.
-    private var numbers: [TopicName: UInt64] = [:]
+    /// The topics in ascending order of their numbers. A deleted topic leaves an entry without a name. Such entries
+    /// never make up more than half of the array.
+    private var entries: [(number: UInt64, name: TopicName?)] = []
+    /// Finds a topic in `entries` by its name.
+    private var positions = HashIndex()
     private var lastNumber: UInt64 = 0
 
     package init() {}
@@ -39,19 +39,28 @@ package struct PublishedTopics {
             let middle = (low + high) / 2
             if entries[middle].number <= number { low = middle + 1 } else { high = middle }
         }
-        return entries[low...].first { numbers[$0.name] == $0.number }
+        for case (let number, let name?) in entries[low...] { return (number, name) }
+        return nil
+    }
+
+    private func position(of name: TopicName) -> Int? {
+        positions.position(hash: name.shortHash) { entries[$0].name == name }
     }
 
     private mutating func insert(_ name: TopicName) {
-        guard numbers[name] == nil else { return }
+        guard position(of: name) == nil else { return }
         lastNumber += 1
-        numbers[name] = lastNumber
+        positions.insert(entries.count, hash: name.shortHash)
         entries.append((number: lastNumber, name: name))
     }
 
     private mutating func remove(_ name: TopicName) {
-        guard numbers.removeValue(forKey: name) != nil, entries.count > 2 * numbers.count else { return }
-        let existing = numbers
-        entries.removeAll { existing[$0.name] != $0.number }
+        guard let removed = position(of: name) else { return }
+        positions.remove(removed, hash: name.shortHash)
+        entries[removed].name = nil
+        guard entries.count > 2 * positions.count else { return }
+        entries.removeAll { $0.name == nil }
+        positions = HashIndex()
+        for index in entries.indices { positions.insert(index, hash: entries[index].name!.shortHash) }
     }
 }
