@@ -116,6 +116,19 @@ struct RingUsageTests {
         let next = usage.popExcess()
         #expect(!usage.isMostlyDropped && next?.sequence == 1_991)
     }
+
+    @Test("keeps the order across owners when it removes dropped messages, and skips owners without messages")
+    func orderAfterRemoval() {
+        var usage = RingUsage(limit: 1_000)
+        for sequence in 1...40 {
+            usage.append(news, owner: "u\(sequence % 20)", sequence: UInt64(sequence), change: 50)
+        }
+        usage.subtract(50, owner: "u1")
+        usage.removeDropped { $0.sequence != 1 }
+        usage.subtract(100, owner: "u3")
+        let sequences = (0..<4).map { _ in usage.popExcess()?.sequence }
+        #expect(sequences == [2, 4, 5, 6])
+    }
 }
 
 @Suite("The epochs in a log")

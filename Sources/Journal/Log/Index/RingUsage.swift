@@ -15,13 +15,12 @@ package struct RingUsage: Sendable {
     package struct Arrival: Sendable, Equatable {
         package let key: TopicGeneration
         package let sequence: UInt64
-        let owner: String
     }
 
     /// The messages in one user's topics, and how much memory they use.
     private struct Account: Sendable {
         var bytes = 0
-        /// The messages in this user's topics, oldest first. They are also in the combined list of all users' messages.
+        /// The messages in this user's topics, oldest first. Each also has an entry in `order`.
         var arrivals = Deque<Arrival>()
         var peak = PeakCount()
 
@@ -43,8 +42,8 @@ package struct RingUsage: Sendable {
     private static let shares = 8
 
     private let limit: Int
-    /// The messages of all owners, oldest first.
-    private var arrivals = Deque<Arrival>()
+    /// The messages of all owners, oldest first. The owner's account says which topic a message belongs to.
+    private var order = Deque<(sequence: UInt64, owner: String)>()
     /// The memory usage of each topic owner. Owners without messages have no entry.
     private var accounts: [String: Account] = [:]
     /// The topic owners who use more than one share of the memory limit (see ``shares``). There is room for only a few
@@ -61,9 +60,9 @@ package struct RingUsage: Sendable {
     /// - Parameter change: the net change in the size of the topic's ring buffer, in bytes. It is negative if the ring
     ///   buffer dropped more bytes than the new message added.
     package mutating func append(_ key: TopicGeneration, owner: String, sequence: UInt64, change: Int) {
-        let arrival = Arrival(key: key, sequence: sequence, owner: owner)
+        let arrival = Arrival(key: key, sequence: sequence)
         bytes += change
-        arrivals.append(arrival)
+        order.append((sequence, owner))
         let used = accounts[owner, default: Account()].append(arrival, change: change)
         updateLargeOwners(owner, from: used - change, to: used)
     }
@@ -88,25 +87,29 @@ package struct RingUsage: Sendable {
     package mutating func popExcess() -> Arrival? {
         guard bytes > limit else { return nil }
         if let owner = largestOwner, let oldest = accounts[owner]?.popFirst() { return oldest }
-        guard let oldest = arrivals.popFirst() else { return nil }
-        if accounts[oldest.owner]?.arrivals.first?.sequence == oldest.sequence {
-            _ = accounts[oldest.owner]?.popFirst()
+        while let (sequence, owner) = order.popFirst() {
+            // If the account no longer lists the message, it was already dropped.
+            if accounts[owner]?.arrivals.first?.sequence == sequence { return accounts[owner]?.popFirst() }
         }
-        return oldest
+        return nil
     }
 
     private var largestOwner: String? { largeOwners.max { size(of: $0) < size(of: $1) } }
 
     private func size(of owner: String) -> Int { accounts[owner]?.bytes ?? 0 }
 
-    /// Whether the list of messages (`arrivals`) consists mostly of messages that were already dropped. If so, the
+    /// Whether the list of messages (`order`) consists mostly of messages that were already dropped. If so, the
     /// caller must call ``removeDropped(isKept:)``, or the list will grow without limit.
-    package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordBuffer.overhead > 2 * bytes }
+    package var isMostlyDropped: Bool { order.count > 1_024 && order.count * RecordBuffer.overhead > 2 * bytes }
 
     /// Removes the entries of messages that the ring buffers have dropped.
     package mutating func removeDropped(isKept: (Arrival) -> Bool) {
-        arrivals.removeAll { !isKept($0) }
-        accounts = accounts.mapValues { Account(bytes: $0.bytes) }
-        for arrival in arrivals { accounts[arrival.owner]?.arrivals.append(arrival) }
+        accounts = accounts.mapValues { Account(bytes: $0.bytes, arrivals: $0.arrivals.filter(isKept)) }
+        var kept: [(sequence: UInt64, owner: String)] = []
+        for (owner, account) in accounts {
+            for arrival in account.arrivals { kept.append((arrival.sequence, owner)) }
+        }
+        kept.sort { $0.sequence < $1.sequence }
+        order = Deque(kept)
     }
 }
