@@ -201,7 +201,8 @@ extension Log {
             guard registry.ended(message.topic) < message.generation else { return }
             let ring = RecordBuffer(owner: registry.topic(message.topic)?.owner ?? "")
             topics[key] = MessageIndex(deduplication: deduplication, ring: ring)
-            return keepInMemory(sequenced)
+            keepInMemory(sequenced)
+            return topics.shrink(key)
         }
         epochs.observe(sequenced.record.origin, at: sequenced.record.time)
         if sequenced.isLost {

@@ -61,4 +61,7 @@ package struct Log: Sendable {
 
     /// The size of all memory topics' messages in bytes.
     package var memoryBytes: Int { ringUsage.bytes }
+
+    /// The number of topics whose index does not have the compact form for a single message.
+    package var fullIndexCount: Int { topics.byteCounts.count }
 }

@@ -216,6 +216,54 @@ struct RetentionTests {
         #expect(try log.follow(one).sequences == [6, 7])
     }
 
+    @Test("keeps the index of a memory topic compact until a second message arrives")
+    mutating func singleInMemory() throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(durability: .memory), author.message(isOfMemory: true)])
+        #expect(try log.follow().sequences == [2])
+        #expect(log.fullIndexCount == 0)
+        try log.store([author.message(isOfMemory: true)])
+        #expect(try log.follow().sequences == [2, 3])
+        #expect(log.fullIndexCount == 1)
+    }
+
+    @Test("keeps the index of a single message compact until the message is too old", arguments: [false, true])
+    mutating func singleTooOld(isOfMemory: Bool) throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(durability: isOfMemory ? .memory : .disk, retention: Retention(seconds: 10))])
+        try log.store([author.message(time: 1_000, isOfMemory: isOfMemory)])
+        #expect(log.statistics(of: .news, generation: 1, at: .at(11_000)).messages == 1)
+        #expect(log.fullIndexCount == 0)
+        #expect(log.statistics(of: .news, generation: 1, at: .at(11_001)).messages == 0)
+        #expect(log.memoryBytes == 0)
+    }
+
+    @Test("keeps the full index for a memory topic's single message if it has an id or expires")
+    mutating func notSingleInMemory() throws {
+        var log = try Log.open(storage).log
+        let other = TopicName.topic("other")
+        try log.store([author.creation(durability: .memory), author.creation(other, durability: .memory)])
+        try log.store([author.message(id: "x", isOfMemory: true)])
+        try log.store([author.message(topic: other, expiry: 2_000, isOfMemory: true)])
+        #expect(log.fullIndexCount == 2)
+    }
+
+    @Test("drops the single messages of the oldest memory topics when the memory is full")
+    mutating func evictingSingles() throws {
+        var settings = LogSettings()
+        settings.ringsBytes = 2 * 300
+        var log = try Log.open(storage, settings: settings).log
+        let names = ["one", "two", "three"].map { TopicName.topic($0) }
+        for name in names {
+            try log.store([author.creation(name, durability: .memory), author.message(topic: name, isOfMemory: true)])
+        }
+        let page = try log.follow(names[0])
+        #expect(page.sequences.isEmpty && page.gaps == [gap(1, 1, .overrun)])
+        #expect(try log.follow(names[1]).sequences == [4])
+        #expect(try log.follow(names[2]).sequences == [6])
+        #expect(log.memoryBytes <= settings.ringsBytes)
+    }
+
     @Test("keeps the messages of a memory topic when another user fills the memory")
     mutating func fairEviction() throws {
         var settings = LogSettings()

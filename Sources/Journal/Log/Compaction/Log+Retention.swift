@@ -15,6 +15,12 @@ package struct CompactionSummary: Sendable, Equatable {
     package init() {}
 }
 
+extension Retention {
+    fileprivate func isExceeded(byMessages count: Int, bytes size: UInt64) -> Bool {
+        UInt64(count) > messages ?? .max || size > bytes ?? .max
+    }
+}
+
 extension Log {
     /// Drops messages, oldest first, until the topic is within its retention limits. Disk topics order messages by
     /// timestamp, then by writer (``Origin``). Memory topics order them by arrival.
@@ -29,12 +35,17 @@ extension Log {
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
         var dropped = DeadBytes()
         let oldest = retention.seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
+        // Do not expand the compact index of a topic that has nothing to drop.
+        if let (time, size) = topics.singleMessage(of: key),
+            !retention.isExceeded(byMessages: 1, bytes: UInt64(size)), time.wall.milliseconds >= oldest
+        {
+            return
+        }
         if definition.durability == .memory, let index = topics.position(of: key), topics[valueAt: index].ring != nil {
             return shortenRing(at: index, to: retention, oldest: oldest)
         }
         topics[key]?.dropOldest { topic, entry in
-            UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
-                || entry.time.wall.milliseconds < oldest
+            retention.isExceeded(byMessages: topic.count, bytes: topic.bytes) || entry.time.wall.milliseconds < oldest
         } onDrop: {
             dropped.add($0)
         }
@@ -44,7 +55,7 @@ extension Log {
     private mutating func shortenRing(at index: Int, to retention: Retention, oldest: Int64) {
         func isExcessive(_ topic: MessageIndex) -> Bool {
             guard let ring = topic.ring, ring.count > 0 else { return false }
-            return UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
+            return retention.isExceeded(byMessages: topic.count, bytes: topic.bytes)
                 || ring[0].record.time.wall.milliseconds < oldest
         }
         var dropped = DeadBytes()

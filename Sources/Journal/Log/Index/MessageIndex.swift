@@ -78,6 +78,25 @@ package struct MessageIndex: Sendable {
         return partitions[0].onlyEntry.map { ($0, partitions[0].partition) }
     }
 
+    /// Creates the index of a memory topic that holds a single message.
+    ///
+    /// - Parameter empty: an empty index to use as the template.
+    init(onlyInRing sequenced: Sequenced, _ message: Message, owner: String, empty: MessageIndex) {
+        self = empty
+        var dropped = DeadBytes()
+        _ = appendToRing(sequenced, message, owner: owner, messages: .max, bytes: .max, dropped: &dropped)
+    }
+
+    /// The only message of a memory topic; nil unless the index holds exactly one message and no other data.
+    /// ``init(onlyInRing:_:owner:empty:)`` can rebuild the index from the result.
+    var onlyMessageInRing: (sequenced: Sequenced, owner: String)? {
+        guard count == 1, partitions.count == 1, let ring, ring.count == 1, let entry = partitions[0].onlyEntry,
+            entry.sequence == ring.oldest, entry.expiry == .max, entry.flags.isEmpty, duplicates.allocatedCount == 0,
+            rows.isEmpty
+        else { return nil }
+        return (ring[0], ring.owner)
+    }
+
     /// Appends a message to the ring buffer, then drops the oldest messages until the buffer is within its limits.
     /// Returns whether the message is new, and the change in the buffer's size in bytes.
     ///

@@ -3,7 +3,7 @@ import Model
 /// The message indexes of all topics, in no particular order.
 ///
 /// A node can have a great number of topics that never got a second message. The index of such a topic is stored as a
-/// ``SingleMessage``, which takes a quarter of the memory. Callers always see a ``MessageIndex``.
+/// ``SingleMessage``, which takes a fraction of the memory. Callers always see a ``MessageIndex``.
 package struct MessageIndexes: Sequence, Sendable {
     /// The initial, empty index of a disk topic. It is copy-on-write, so topics share its memory until they change it.
     package let empty: MessageIndex
@@ -72,25 +72,62 @@ package struct MessageIndexes: Sequence, Sendable {
         full.removeValue(forKey: key) ?? singles.removeValue(forKey: key).map { expanded($0, of: key) }
     }
 
+    /// The time and payload size of a topic's message, if the topic is stored as a ``SingleMessage``. This is much
+    /// faster than getting the topic's index.
+    func singleMessage(of key: TopicGeneration) -> (time: HybridTime, size: Int)? { singles[key]?.timeAndSize }
+
     /// Stores every index in its smallest form.
     package mutating func shrinkAll() {
         for key in full.keys { shrink(key) }
     }
 
-    private mutating func shrink(_ key: TopicGeneration) {
+    /// Stores a topic's index in its smallest form.
+    mutating func shrink(_ key: TopicGeneration) {
         guard let single = full[key].flatMap({ SingleMessage($0, empty: empty) }) else { return }
         full[key] = nil
         singles[key] = single
     }
 
     private func expanded(_ single: SingleMessage, of key: TopicGeneration) -> MessageIndex {
-        MessageIndex(only: single.entry, in: Partition(origin: single.origin, generation: key.generation), empty: empty)
+        switch single {
+        case .onDisk(let stored):
+            let partition = Partition(origin: stored.origin, generation: key.generation)
+            return MessageIndex(only: stored.entry, in: partition, empty: empty)
+        case .inMemory(let record, let sequence, let owner):
+            let sequenced = Sequenced(sequence: sequence, record: record)
+            return MessageIndex(onlyInRing: sequenced, record.message!, owner: owner, empty: empty)
+        }
     }
 }
 
 /// A compact message index for a topic that has only ever had one message. The message has no id, no time to live and
 /// no flags.
-private struct SingleMessage: Sendable {
+private enum SingleMessage: Sendable {
+    case onDisk(CompactEntry)
+    /// The message of a memory topic. `owner` is the ``RecordBuffer/owner`` of the topic's ring buffer.
+    case inMemory(Record, sequence: UInt64, owner: String)
+
+    /// Converts `index` to the compact form. Returns nil if that would lose information.
+    init?(_ index: MessageIndex, empty: MessageIndex) {
+        if let entry = CompactEntry(index, empty: empty) {
+            self = .onDisk(entry)
+        } else if let (sequenced, owner) = index.onlyMessageInRing {
+            self = .inMemory(sequenced.record, sequence: sequenced.sequence, owner: owner)
+        } else {
+            return nil
+        }
+    }
+
+    var timeAndSize: (time: HybridTime, size: Int) {
+        switch self {
+        case .onDisk(let stored): (stored.entry.time, Int(stored.entry.payloadSize))
+        case .inMemory(let record, _, _): (record.time, record.message!.size)
+        }
+    }
+}
+
+/// The ``Entry`` and the origin of a disk topic's first message.
+private struct CompactEntry: Sendable {
     let origin: Origin
     private let sequence: UInt64
     private let time: HybridTime
@@ -100,7 +137,7 @@ private struct SingleMessage: Sendable {
     /// The size of the frame without the payload.
     private let overhead: UInt16
 
-    /// Converts `index` to the compact form. Returns nil if that would lose information.
+    /// Returns nil if `index` cannot be rebuilt from the result.
     init?(_ index: MessageIndex, empty: MessageIndex) {
         guard let (entry, partition) = index.onlyMessage(addedTo: empty),
             entry.offset == 1, entry.expiry == .max, entry.flags.isEmpty,
