@@ -6,35 +6,52 @@ package struct JSONFields: RandomAccessCollection, Sendable {
     /// The maximum number of keys.
     package static var limit: Int { 16 }
 
+    /// Where the values are in the text.
+    private struct Positions {
+        // These are vectors because Swift 6.3 copies the whole struct for each access to an `InlineArray`.
+        var starts = SIMD16<UInt32>.zero
+        var ends = SIMD16<UInt32>.zero
+        /// One bit for each key, set if the object has the key.
+        var found = UInt16.zero
+
+        /// Stores the range of a key's value. Returns false if the key already has a value.
+        @inline(__always)
+        mutating func insert(_ range: Range<Int>, at index: Int) -> Bool {
+            guard found &>> index & 1 == 0 else { return false }
+            found |= 1 &<< index
+            starts[index] = UInt32(range.lowerBound)
+            ends[index] = UInt32(range.upperBound)
+            return true
+        }
+    }
+
     private let text: [UInt8]
-    // The range of each value in `text`. These are vectors because Swift 6.3 copies the whole struct for each access to
-    // an `InlineArray`.
-    private let starts: SIMD16<UInt32>
-    private let ends: SIMD16<UInt32>
-    /// One bit for each key, set if the object has the key.
-    private let found: UInt16
+    private let positions: Positions
     package let endIndex: Int
 
     package var startIndex: Int { 0 }
 
     package subscript(index: Int) -> JSONView? {
         precondition(index >= 0 && index < endIndex, "index out of range")
-        guard found &>> index & 1 != 0 else { return nil }
-        let (start, end) = (Int(starts[index]), Int(ends[index]))
+        guard positions.found &>> index & 1 != 0 else { return nil }
+        let (start, end) = (Int(positions.starts[index]), Int(positions.ends[index]))
         return JSONView(text: text, range: start..<end, kind: JSONView.Kind(firstByte: text[start]))
     }
 
     /// Whether the object has any of the keys from `index` on.
-    package func hasValue(from index: Int) -> Bool { found >> index != 0 }
+    package func hasValue(from index: Int) -> Bool { positions.found >> index != 0 }
+
+    private init(_ names: [StaticString], at positions: Positions, in text: [UInt8]) {
+        self.text = text
+        self.positions = positions
+        endIndex = names.count
+    }
 
     /// Looks up `names` in `object`, which must be an object. Throws if one of the keys occurs twice.
     init(_ names: [StaticString], in object: JSONView) throws(JSONError) {
-        precondition(names.count <= Self.limit, "too many keys")
-        precondition(object.text.count <= UInt32.max, "messages are far smaller than 4 GiB")
-        text = object.text
-        endIndex = names.count
-        (starts, ends, found) = try object.walk { (walker) throws(JSONError) in
-            var (starts, ends, found) = (SIMD16<UInt32>.zero, SIMD16<UInt32>.zero, UInt16.zero)
+        Self.checkLimits(names, object.text)
+        var positions = Positions()
+        try object.walk { (walker) throws(JSONError) in
             walker.enter()
             while let member = walker.nextMember() {
                 let index: Int?
@@ -44,16 +61,70 @@ package struct JSONFields: RandomAccessCollection, Sendable {
                     let key = UnsafeBufferPointer(start: walker.base + member.key.lowerBound, count: member.key.count)
                     index = Self.index(of: key, in: names)
                 }
-                guard let index else { continue }
-                guard found &>> index & 1 == 0 else {
-                    throw .duplicateKey("\(names[index])", offset: member.key.lowerBound - 1)
-                }
-                found |= 1 &<< index
-                starts[index] = UInt32(member.value.range.lowerBound)
-                ends[index] = UInt32(member.value.range.upperBound)
+                guard let index, !positions.insert(member.value.range, at: index) else { continue }
+                throw .duplicateKey("\(names[index])", offset: member.key.lowerBound - 1)
             }
-            return (starts, ends, found)
         }
+        self.init(names, at: positions, in: object.text)
+    }
+
+    /// Validates a JSON object, and looks up keys in it and in one of its values. This reads the text once, whereas
+    /// ``JSONView/init(parsing:depthLimit:)`` and two calls of ``JSONView/fields(_:)`` read it three times.
+    ///
+    /// - Parameters:
+    ///   - innerNames: the keys to look up in the value of `names[innerIndex]`. All of them count as missing if that
+    ///     value is missing or is not an object.
+    /// - Returns: nil if the text is not a valid object, if one of the keys occurs twice, or if a key of the two objects
+    ///   has escapes. Use ``JSONView`` to parse such a text, or to get the error.
+    package static func parse(
+        _ text: [UInt8], _ names: [StaticString], innerNames: [StaticString], at innerIndex: Int
+    ) -> (outer: JSONFields, inner: JSONFields)? {
+        checkLimits(names, text)
+        checkLimits(innerNames, text)
+        var (outer, inner) = (Positions(), Positions())
+        let isParsed = text.withUnsafeBufferPointer { buffer in
+            guard let base = buffer.baseAddress else { return false }
+            var scanner = JSONScanner(base: base, end: buffer.count, depthLimit: JSONView.defaultDepthLimit)
+            scanner.skipSpace()
+            guard scanner.isAtObject else { return false }
+            do throws(JSONError) {
+                var isInnerPlain = true
+                let isPlain = try find(names, &scanner, depth: 1, into: &outer) { (scanner, index) throws(JSONError) in
+                    guard index == innerIndex, scanner.isAtObject else { return false }
+                    isInnerPlain = try find(innerNames, &scanner, depth: 2, into: &inner) { _, _ in false }
+                    return true
+                }
+                scanner.skipSpace()
+                return isPlain && isInnerPlain && scanner.position == scanner.end
+            } catch { return false }
+        }
+        return isParsed ? (JSONFields(names, at: outer, in: text), JSONFields(innerNames, at: inner, in: text)) : nil
+    }
+
+    /// Validates the object at the scanner's position, and finds `names` in it. Returns false if one of them occurs
+    /// twice, or if any key has escapes.
+    ///
+    /// - Parameter scanValue: may validate the value of the name with the given index, and returns whether it did.
+    @inline(__always)
+    private static func find(
+        _ names: [StaticString], _ scanner: inout JSONScanner, depth: Int, into positions: inout Positions,
+        scanValue: (inout JSONScanner, Int?) throws(JSONError) -> Bool
+    ) throws(JSONError) -> Bool {
+        var isPlain = true
+        try scanner.object(depth: depth) { (scanner, range) throws(JSONError) in
+            let key = UnsafeBufferPointer(start: scanner.base + range.lowerBound, count: range.count)
+            let (index, start) = (index(of: key, in: names), scanner.position)
+            if try !scanValue(&scanner, index) { _ = try scanner.value(depth: depth) }
+            let isUsable =
+                index.map { positions.insert(start..<scanner.position, at: $0) } ?? !key.contains(ASCII.backslash)
+            if !isUsable { isPlain = false }
+        }
+        return isPlain
+    }
+
+    private static func checkLimits(_ names: [StaticString], _ text: [UInt8]) {
+        precondition(names.count <= limit, "too many keys")
+        precondition(text.count <= UInt32.max, "messages are far smaller than 4 GiB")
     }
 
     private static func index(of key: UnsafeBufferPointer<UInt8>, in names: [StaticString]) -> Int? {

@@ -8,6 +8,9 @@ struct JSONScanner {
     /// The position of the next byte.
     var position = 0
 
+    /// Whether an object starts at the current position.
+    var isAtObject: Bool { position < end && base[position] == ASCII.openBrace }
+
     /// Validates a document: one value with optional whitespace around it. Returns the value's range and type.
     mutating func document() throws(JSONError) -> (Range<Int>, JSONView.Kind) {
         skipSpace()
@@ -19,7 +22,8 @@ struct JSONScanner {
         return (range, kind)
     }
 
-    private mutating func value(depth: Int) throws(JSONError) -> JSONView.Kind {
+    /// Validates the value at the current position, and returns its type.
+    mutating func value(depth: Int) throws(JSONError) -> JSONView.Kind {
         switch try byte(.value) {
         case ASCII.quote:
             try string()
@@ -48,6 +52,17 @@ struct JSONScanner {
     }
 
     private mutating func object(depth: Int) throws(JSONError) {
+        try object(depth: depth) { (scanner, _) throws(JSONError) in _ = try scanner.value(depth: depth) }
+    }
+
+    /// Validates the object at the current position.
+    ///
+    /// - Parameter member: validates the value at the scanner's position. It gets the range of the value's key, without
+    ///   the quotes.
+    @inline(__always)
+    mutating func object(
+        depth: Int, member: (inout JSONScanner, _ key: Range<Int>) throws(JSONError) -> Void
+    ) throws(JSONError) {
         try enter(depth)
         if try byte(.keyOrBrace) == ASCII.closeBrace {
             position &+= 1
@@ -56,12 +71,14 @@ struct JSONScanner {
         var expected = JSONError.Expectation.keyOrBrace
         while true {
             guard try byte(expected) == ASCII.quote else { throw unexpected(expected) }
+            let start = position &+ 1
             try string()
+            let key = Range(uncheckedBounds: (start, position &- 1))
             skipSpace()
             guard try byte(.colon) == ASCII.colon else { throw unexpected(.colon) }
             position &+= 1
             skipSpace()
-            _ = try value(depth: depth)
+            try member(&self, key)
             skipSpace()
             switch try byte(.commaOrBrace) {
             case ASCII.comma: position &+= 1
@@ -134,7 +151,7 @@ struct JSONScanner {
     }
 
     @inline(__always)
-    private mutating func skipSpace() {
+    mutating func skipSpace() {
         while position < end, ASCII.isSpace(base[position]) { position &+= 1 }
     }
 

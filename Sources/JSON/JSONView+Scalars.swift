@@ -33,6 +33,17 @@ extension JSONView {
         }
     }
 
+    /// Whether the value is a string that has no escapes, and exactly the bytes of `other`. Allocates no memory.
+    package func isUnescapedString(_ other: String) -> Bool {
+        guard kind == .string, range.count - 2 == other.utf8.count else { return false }
+        let content = range.lowerBound + 1..<range.upperBound - 1
+        var other = other
+        let isEqual = other.withUTF8 { other in
+            text.withUnsafeBufferPointer { UnsafeBufferPointer(rebasing: $0[content]).elementsEqual(other) }
+        }
+        return isEqual && !hasEscapes(in: content)
+    }
+
     /// The number as an `Int64`, if it fits and has no fraction or exponent. `nil` for everything else, including `1.0`
     /// and `1e3`.
     package var integer: Int64? {

@@ -35,10 +35,12 @@ package struct JSONView: Sendable {
     /// `{}`, the default for optional objects.
     package static let emptyObject = JSONView(text: Array("{}".utf8), range: 0..<2, kind: .object)
 
+    package static var defaultDepthLimit: Int { 64 }
+
     /// Validates `text`, which must contain exactly one JSON value.
     ///
     /// - Parameter depthLimit: the maximum depth of arrays and objects, at most 512. A scalar has depth 0. Default: 64.
-    package init(parsing text: [UInt8], depthLimit: Int = 64) throws(JSONError) {
+    package init(parsing text: [UInt8], depthLimit: Int = JSONView.defaultDepthLimit) throws(JSONError) {
         precondition((0...512).contains(depthLimit), "the scanner recurses, so its depth limit must be small")
         let found = try text.withUnsafeBufferPointer { (buffer) throws(JSONError) -> (Range<Int>, Kind) in
             guard let base = buffer.baseAddress else { throw .endsEarly(offset: 0, expected: .value) }
@@ -60,7 +62,11 @@ package struct JSONView: Sendable {
 
     /// A copy of ``bytes``, which does not keep the whole text in memory.
     package var copiedBytes: [UInt8] {
-        text.withUnsafeBufferPointer { Array(UnsafeBufferPointer(rebasing: $0[range])) }
+        Array(unsafeUninitializedCapacity: range.count) { copy, count in
+            count = text.withUnsafeBufferPointer {
+                copy.initialize(fromContentsOf: UnsafeBufferPointer(rebasing: $0[range]))
+            }
+        }
     }
 
     package var isNull: Bool { kind == .null }

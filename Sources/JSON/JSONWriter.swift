@@ -35,7 +35,8 @@ package struct JSONWriter: Sendable {
     /// Appends precomputed text that ends with a key, such as `,"topic":`. The text must include any commas, because
     /// this method adds none.
     ///
-    /// This is much faster than ``key(_:)``. Use it in code that runs for every message.
+    /// This is much faster than ``key(_:)``. The `member` methods are faster still, because they write the text and
+    /// the value in one step. Use them in code that runs for every message.
     package mutating func verbatim(_ text: StaticString) {
         needsComma = false
         text.withUTF8Buffer { appendValue($0) }
@@ -46,6 +47,28 @@ package struct JSONWriter: Sendable {
     package mutating func beginObject(verbatim text: StaticString) {
         text.withUTF8Buffer { appendValue($0) }
         needsComma = false
+    }
+
+    /// Writes a member whose value is a string. See ``verbatim(_:)`` for `prefix`.
+    package mutating func member(_ prefix: StaticString, string value: String) {
+        var value = value
+        value.withUTF8 { appendString($0, after: prefix) }
+    }
+
+    /// Writes a member whose value is a string of at most `limit` bytes. See ``verbatim(_:)`` for `prefix`, and
+    /// ``string(upTo:_:)`` for `fill`.
+    package mutating func member(
+        _ prefix: StaticString, stringUpTo limit: Int, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int
+    ) { appendString(upTo: limit, after: prefix, fill) }
+
+    /// Writes a member whose value is an unsigned integer. See ``verbatim(_:)`` for `prefix`.
+    package mutating func member(_ prefix: StaticString, unsigned value: UInt64) {
+        appendNumber(value, isNegative: false, after: prefix)
+    }
+
+    /// Writes a member whose value is JSON text, without validating it. See ``verbatim(_:)`` for `prefix`.
+    package mutating func member(_ prefix: StaticString, raw value: [UInt8]) {
+        value.withUnsafeBufferPointer { appendValue($0, after: prefix) }
     }
 
     /// Writes a key that is only known at run time.
@@ -66,12 +89,7 @@ package struct JSONWriter: Sendable {
     /// - Parameter fill: writes the string's bytes into the given buffer, and returns their count. The string must be
     ///   valid UTF-8, and must not contain characters that need escaping.
     package mutating func string(upTo limit: Int, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int) {
-        appendValue(upTo: limit + 2) { room in
-            let end = fill(UnsafeMutableBufferPointer(start: room + 1, count: limit)) + 1
-            precondition(end <= limit + 1, "the string exceeds its limit")
-            (room[0], room[end]) = (ASCII.quote, ASCII.quote)
-            return end + 1
-        }
+        appendString(upTo: limit, after: nil, fill)
     }
 
     /// Writes a signed integer with all its digits, even if a `Double` cannot represent it exactly.
@@ -106,23 +124,39 @@ package struct JSONWriter: Sendable {
     /// Appends a value of at most `limit` bytes, after a comma if one is needed. One such step is much faster than
     /// appending the value piece by piece, because each append checks the array's capacity and ownership.
     ///
-    /// - Parameter fill: writes the value at the given address, and returns its length.
+    /// - Parameters:
+    ///   - prefix: text to write before the value, instead of the comma.
+    ///   - fill: writes the value at the given address, and returns its length.
     @inline(__always)
-    private mutating func appendValue(upTo limit: Int, _ fill: (UnsafeMutablePointer<UInt8>) -> Int) {
-        let start = needsComma ? 1 : 0
+    private mutating func appendValue(
+        upTo limit: Int, after prefix: StaticString?, _ fill: (UnsafeMutablePointer<UInt8>) -> Int
+    ) {
+        let start = prefix?.utf8CodeUnitCount ?? (needsComma ? 1 : 0)
         needsComma = true
-        bytes.append(addingCapacity: limit + 1) { span in
+        bytes.append(addingCapacity: start + limit + 1) { span in
             span.withUnsafeMutableBufferPointer { room, count in
                 room[0] = ASCII.comma
+                if let prefix { room.baseAddress!.initialize(from: prefix.utf8Start, count: start) }
                 count = start + fill(room.baseAddress! + start)
             }
         }
     }
 
-    private mutating func appendValue(_ text: UnsafeBufferPointer<UInt8>) {
-        appendValue(upTo: text.count) { room in
+    private mutating func appendValue(_ text: UnsafeBufferPointer<UInt8>, after prefix: StaticString? = nil) {
+        appendValue(upTo: text.count, after: prefix) { room in
             if let base = text.baseAddress { room.initialize(from: base, count: text.count) }
             return text.count
+        }
+    }
+
+    private mutating func appendString(
+        upTo limit: Int, after prefix: StaticString?, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int
+    ) {
+        appendValue(upTo: limit + 2, after: prefix) { room in
+            let end = fill(UnsafeMutableBufferPointer(start: room + 1, count: limit)) + 1
+            precondition(end <= limit + 1, "the string exceeds its limit")
+            (room[0], room[end]) = (ASCII.quote, ASCII.quote)
+            return end + 1
         }
     }
 
@@ -143,8 +177,8 @@ package struct JSONWriter: Sendable {
         needsComma = true
     }
 
-    private mutating func appendNumber(_ magnitude: UInt64, isNegative: Bool) {
-        appendValue(upTo: 21) { room in
+    private mutating func appendNumber(_ magnitude: UInt64, isNegative: Bool, after prefix: StaticString? = nil) {
+        appendValue(upTo: 21, after: prefix) { room in
             let start = isNegative ? 1 : 0
             room[0] = ASCII.minus
             var (end, rest) = (start + 1, magnitude / 10)
@@ -158,10 +192,13 @@ package struct JSONWriter: Sendable {
         }
     }
 
-    private mutating func appendString(_ content: UnsafeBufferPointer<UInt8>) {
+    private mutating func appendString(_ content: UnsafeBufferPointer<UInt8>, after prefix: StaticString? = nil) {
         guard let base = content.baseAddress, WordScan.firstEscaped(base, from: 0, end: content.count) == content.count
-        else { return appendStringWithEscapes(content) }
-        appendValue(upTo: content.count + 2) { room in
+        else {
+            if let prefix { verbatim(prefix) }
+            return appendStringWithEscapes(content)
+        }
+        appendValue(upTo: content.count + 2, after: prefix) { room in
             (room + 1).initialize(from: base, count: content.count)
             (room[0], room[content.count + 1]) = (ASCII.quote, ASCII.quote)
             return content.count + 2

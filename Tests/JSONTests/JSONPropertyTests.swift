@@ -40,6 +40,39 @@ struct JSONPropertyTests {
         #expect(accepted > 0, "seed \(seed): nothing was accepted")
     }
 
+    @Test("finds the same fields in one pass as in three, for any seed", arguments: 400..<404 as Range<UInt64>)
+    func onePass(seed: UInt64) throws {
+        var random = RandomSource(seed: seed)
+        func object(_ value: (inout RandomSource) -> String) -> String {
+            let keys = ["a", "b", "c", "other", #"\u0061"#]
+            let members = (0..<Int.random(in: 0...3, using: &random)).map { _ in
+                "\"\(keys.randomElement(using: &random)!)\" : \(value(&random))"
+            }
+            return " {\(members.joined(separator: ","))} "
+        }
+        var parsed = 0
+        for round in 0..<2_000 {
+            let inner = object { randomValue(&$0, depth: 1) }
+            var bytes = Array(object { Bool.random(using: &$0) ? inner : randomValue(&$0, depth: 1) }.utf8)
+            if round.isMultiple(of: 3) { mutate(&bytes, &random) }
+            guard let found = JSONFields.parse(bytes, ["a", "b"], innerNames: ["c", "a"], at: 1) else { continue }
+            parsed += 1
+            let outer = try JSONView(parsing: bytes).fields(["a", "b"])
+            let expected = try (outer[1]?.kind == .object ? outer[1]! : .emptyObject).fields(["c", "a"])
+            #expect(found.outer.map { $0?.range } == outer.map { $0?.range }, "seed \(seed), round \(round)")
+            #expect(found.inner.map { $0?.range } == expected.map { $0?.range }, "seed \(seed), round \(round)")
+        }
+        #expect(parsed > 500, "seed \(seed): most texts needed three passes")
+    }
+
+    @Test("has the same depth limit in one pass as in three", arguments: [62, 63])
+    func onePassDepth(arrays: Int) {
+        let nested = String(repeating: "[", count: arrays) + String(repeating: "]", count: arrays)
+        let bytes = Array(#"{"a":{"b":\#(nested)}}"#.utf8)
+        let isParsed = JSONFields.parse(bytes, ["a"], innerNames: ["b"], at: 0) != nil
+        #expect(isParsed == (arrays == 62) && isParsed == (refusal(of: bytes) == nil))
+    }
+
     @Test("refuses every incomplete object, for any seed", arguments: 300..<304 as Range<UInt64>)
     func prefixes(seed: UInt64) {
         var random = RandomSource(seed: seed)

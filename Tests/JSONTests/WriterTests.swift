@@ -3,6 +3,22 @@ import Testing
 
 @Suite("A JSON writer")
 struct WriterTests {
+    @Test("writes members after precomputed text, and continues with commas")
+    func members() {
+        var writer = JSONWriter(reservingCapacity: 0)
+        writer.member(#"{"a":"#, raw: Array("[]".utf8))
+        writer.member(#","b":"#, string: "plain")
+        writer.member(#","c":"#, string: "two\nlines")
+        writer.member(#","d":"#, string: "")
+        writer.member(#","e":"#, unsigned: .max)
+        writer.member(#","f":"#, stringUpTo: 2) { $0.initialize(fromContentsOf: "xy".utf8) }
+        writer.key("g")
+        writer.null()
+        writer.endObject()
+        let expected = #"{"a":[],"b":"plain","c":"two\nlines","d":"","e":18446744073709551615,"f":"xy","g":null}"#
+        #expect(writer.bytes[...].text == expected)
+    }
+
     @Test("inserts commas")
     func commas() {
         var writer = JSONWriter()
