@@ -17,13 +17,6 @@ package struct NoOpMessages {
     /// Whether the connection must yield to other connections.
     package var isTurnOver: Bool { count >= Self.turnLimit }
 
-    /// Counts the no-ops among `requests`, which all come from one client message. Each ping and each refused request
-    /// is one no-op. An empty array also counts as one no-op.
-    package mutating func note(_ requests: [Request]) {
-        if requests.isEmpty { noteWithoutRequest() }
-        for index in requests.indices { note(requests[index].command) }
-    }
-
     /// Counts the no-ops in one client message, such as pings, which give the broker no work. `steps` is the protocol
     /// adapter's translation of the message.
     package mutating func note(_ steps: [DialectStep]) {
@@ -52,14 +45,16 @@ package struct NoOpMessages {
     /// charge these messages, because they contain no request and so never reach it.
     package mutating func drainCharges() -> Int { exchange(&uncharged, with: 0) }
 
-    private mutating func note(_ command: Command) {
+    /// Counts a command if it is a ping or a refused request.
+    package mutating func note(_ command: Command) {
         switch command {
         case .ping, .refuse: count += 1
         default: break
         }
     }
 
-    private mutating func noteWithoutRequest() {
+    /// Counts a message that contains no request.
+    package mutating func noteWithoutRequest() {
         count += 1
         uncharged += 1
     }

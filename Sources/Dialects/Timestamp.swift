@@ -20,22 +20,25 @@ package enum Timestamp {
         let rest = milliseconds - day * 86_400_000
         let date = CivilDate(days: day)
         var count = 0
-        func write(_ character: Unicode.Scalar) {
+        @inline(__always) func write(_ character: Unicode.Scalar) {
             text.initializeElement(at: count, to: UInt8(ascii: character))
             count += 1
         }
-        func write(_ value: Int64, _ width: Int, _ separator: Unicode.Scalar) {
-            var rest = value
-            for index in (count..<count + width).reversed() {
-                text.initializeElement(at: index, to: UInt8(ascii: "0") + UInt8(rest % 10))
+        @inline(__always) func write(_ value: Int64, _ width: Int, _ separator: Unicode.Scalar) {
+            var rest = UInt32(truncatingIfNeeded: value)
+            for index in (0..<width).reversed() {
+                text.initializeElement(at: count &+ index, to: UInt8(ascii: "0") &+ UInt8(rest % 10))
                 rest /= 10
             }
             count += width
             write(separator)
         }
-        let isUsual = (0...9_999).contains(date.year)
-        if !isUsual { write(date.year < 0 ? "-" : "+") }
-        write(abs(date.year), isUsual ? 4 : 6, "-")
+        if (0...9_999).contains(date.year) {
+            write(date.year, 4, "-")
+        } else {
+            write(date.year < 0 ? "-" : "+")
+            write(abs(date.year), 6, "-")
+        }
         write(date.month, 2, "-")
         write(date.day, 2, "T")
         write(rest / 3_600_000, 2, ":")

@@ -6,6 +6,9 @@ package protocol TranslatingDialect: Dialect {
     /// Returns the requests in a text message, in order. An invalid message results in a `.refuse` request.
     func requests(for text: [UInt8]) -> [Request]
 
+    /// Passes the result of ``requests(for:)`` to `body`. A protocol can implement this method to avoid the array.
+    func forEachRequest(in text: [UInt8], _ body: (consuming Request) -> Void)
+
     /// Returns the requests in a binary message, in order. `nil` if the protocol has only text messages.
     func requests(forBinary bytes: [UInt8]) -> [Request]?
 
@@ -17,12 +20,23 @@ package protocol TranslatingDialect: Dialect {
     /// the whole batch has been answered.
     func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]]
 
+    /// Passes the result of ``encode(_:to:)`` to `body`. A protocol can implement this method to avoid the array.
+    func forEachText(of reply: Reply, to reference: RequestReference, _ body: ([UInt8]) -> Void)
+
     /// Returns the text of a notice, or `nil` if the protocol has no message for it.
     func encode(_ notice: Notice) -> [UInt8]?
 }
 
 extension TranslatingDialect {
     package var translator: (any TranslatingDialect)? { self }
+
+    package func forEachRequest(in text: [UInt8], _ body: (consuming Request) -> Void) {
+        for request in requests(for: text) { body(request) }
+    }
+
+    package func forEachText(of reply: Reply, to reference: RequestReference, _ body: ([UInt8]) -> Void) {
+        for text in encode(reply, to: reference) { body(text) }
+    }
 
     package func requests(forBinary bytes: [UInt8]) -> [Request]? { nil }
 

@@ -97,19 +97,14 @@ struct LiveAttributes {
     /// Returns all topics that the message names. Throws if there are more than ``topicLimit``.
     func topics() throws(Refusal) -> [TopicName] { try topics(of: try topicTexts()) }
 
-    /// Like ``topics()``, but takes the values of `topicName`, `topic` and `name`, already looked up. The first topic
-    /// is separate, so that a single topic needs no array.
-    func topics(
-        _ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?
-    ) throws(Refusal) -> (first: TopicName, others: [TopicName]) {
-        if let text = Self.singleTopic(topicName, topic, name) { return (try Self.topic(text), []) }
-        var others = try topics(of: try topicTexts([topicName, topic, name], upTo: Self.topicLimit))
-        return (others.removeFirst(), others)
+    /// Like ``topics()``, but takes the values of `topicName`, `topic` and `name`, already looked up.
+    func topics(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) throws(Refusal) -> [TopicName] {
+        try topics(of: try topicTexts([topicName, topic, name], upTo: Self.topicLimit))
     }
 
     /// A fast path for the common case that `topicName` holds exactly one topic. Returns that topic, or nil in any
     /// other case.
-    private static func singleTopic(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) -> String? {
+    static func singleTopic(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) -> String? {
         guard topic == nil, name == nil, var text = topicName?.string else { return nil }
         let isList = text.withUTF8 { $0.contains(UInt8(ascii: ",")) }
         return isList ? nil : text

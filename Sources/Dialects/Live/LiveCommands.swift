@@ -7,8 +7,8 @@ package enum LiveCommands {
     /// Converts a client's message to commands. A message that names several topics may produce one command per topic.
     static func commands(in message: LiveMessage) throws(Refusal) -> [Command] {
         let attributes = LiveAttributes(view: message.attributes)
+        if message.isPublish { return try publish(attributes, hasID: message.id != nil) }
         switch message.method {
-        case "publish", "new-message": return try publish(attributes, hasID: message.id != nil)
         case "subscribe": return [try subscribe(attributes)]
         case "unsubscribe": return [.unsubscribe(try attributes.filters())]
         case "create-topic", "create-topicName": return [try create(attributes)]
@@ -119,23 +119,37 @@ package enum LiveCommands {
     }
 
     /// Publishes are by far the most frequent commands, so all their attributes are looked up in one pass.
-    private static let publishKeys: [StaticString] = [
+    static let publishKeys: [StaticString] = [
         "topicName", "topic", "name", "message", "event", "key", "messageId", "ack", "ttl", "readers", "source",
         "encoding", "headers", "except",
     ]
 
     static func publish(_ attributes: LiveAttributes, hasID: Bool) throws(Refusal) -> [Command] {
         let fields = try attributes.view.requestFields(publishKeys)
-        let (topic, otherTopics) = try attributes.topics(fields[0], fields[1], fields[2])
+        let topics = try attributes.topics(fields[0], fields[1], fields[2])
+        var publish = try publish(fields, of: attributes, to: topics[0], hasID: hasID)
+        return topics.map { topic in
+            publish.topic = topic
+            return .publish(publish)
+        }
+    }
+
+    /// - Parameter fields: the values of ``publishKeys``. Those that name the topic are ignored.
+    static func publish(
+        _ fields: JSONFields, of attributes: LiveAttributes, to topic: TopicName, hasID: Bool
+    ) throws(Refusal) -> Command.Publish {
         guard let message = fields[3] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
+        }
+        let level: Acknowledgement = hasID ? .accepted : .none
+        guard fields.hasValue(from: 4) else {
+            return Command.Publish(topic: topic, payload: message.copiedBytes, acknowledgement: level)
         }
         var publish = Command.Publish(
             topic: topic, payload: message.copiedBytes,
             event: try attributes.string(fields[4], named: "event") ?? "new-message",
             key: try attributes.string(fields[5], named: "key"),
-            messageID: try attributes.string(fields[6], named: "messageId"),
-            acknowledgement: hasID ? .accepted : .none)
+            messageID: try attributes.string(fields[6], named: "messageId"), acknowledgement: level)
         if let ack = try attributes.string(fields[7], named: "ack") {
             guard let level = Acknowledgement(rawValue: ack) else {
                 throw .invalidMessage(
@@ -144,16 +158,7 @@ package enum LiveCommands {
             publish.acknowledgement = level
         }
         if fields.hasValue(from: 8) { try applyRareFields(fields, of: attributes, message, to: &publish) }
-        return otherTopics.isEmpty ? [.publish(publish)] : copies(of: publish, alsoTo: otherTopics)
-    }
-
-    @inline(never)
-    private static func copies(of publish: Command.Publish, alsoTo otherTopics: [TopicName]) -> [Command] {
-        ([publish.topic] + otherTopics).map { topic in
-            var copy = publish
-            copy.topic = topic
-            return .publish(copy)
-        }
+        return publish
     }
 
     /// Applies the attributes in ``publishKeys`` that most publishes do not have.

@@ -42,6 +42,9 @@ package final class LiveConversation: TranslatingDialect {
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
+    /// The topic of the last publish. Most clients publish to one topic many times, so its name is validated and hashed
+    /// only once.
+    private var lastTopic: TopicName?
 
     package init(_ context: ConversationContext, query: String) {
         node = context.node
@@ -59,25 +62,69 @@ package final class LiveConversation: TranslatingDialect {
     private static let gate = AuthenticationGate(key: "method", allowed: ["auth", "ping"])
 
     package func requests(for text: [UInt8]) -> [Request] {
+        var requests: [Request] = []
+        forEachRequest(in: text) { requests.append($0) }
+        return requests
+    }
+
+    package func forEachRequest(in text: [UInt8], _ body: (consuming Request) -> Void) {
         var method = ""
         var id: [UInt8]?
         do throws(Refusal) {
-            let message = try LiveMessage(text: text, method: &method, id: &id)
-            if message.method == "batch" { return try openBatch(message) }
-            let commands = try LiveCommands.commands(in: message)
-            try Self.checkCopies(Self.copiedBytes(in: commands))
-            return commands.map { Request(reference: message.reference(for: $0), command: $0) }
+            guard let fields = LiveMessage.fields(in: text) else {
+                return try forEachRequest(in: try LiveMessage(text: text, method: &method, id: &id), body)
+            }
+            let message = try LiveMessage(fields.outer, method: &method, id: &id)
+            guard message.isPublish, let topic = try singleTopic(in: fields.inner) else {
+                return try forEachRequest(in: message, body)
+            }
+            let command = Command.publish(
+                try LiveCommands.publish(
+                    fields.inner, of: LiveAttributes(view: message.attributes), to: topic, hasID: id != nil))
+            body(Request(reference: message.reference(for: command), command: command))
         } catch {
-            return [Request(reference: RequestReference(id: id, method: method), command: .refuse(error))]
+            body(Request(reference: RequestReference(id: id, method: method), command: .refuse(error)))
         }
     }
 
+    /// Calls `body` only if the whole message is valid.
+    private func forEachRequest(in message: LiveMessage, _ body: (consuming Request) -> Void) throws(Refusal) {
+        guard message.method != "batch" else {
+            for request in try openBatch(message) { body(request) }
+            return
+        }
+        let commands = try LiveCommands.commands(in: message)
+        try Self.checkCopies(Self.copiedBytes(in: commands))
+        for command in commands { body(Request(reference: message.reference(for: command), command: command)) }
+    }
+
+    /// Returns the topic of a publish if `topicName` names exactly one; nil otherwise.
+    ///
+    /// - Parameter fields: the values of ``LiveCommands/publishKeys``.
+    private func singleTopic(in fields: JSONFields) throws(Refusal) -> TopicName? {
+        guard let name = fields[0], fields[1] == nil, fields[2] == nil else { return nil }
+        if let lastTopic, name.isUnescapedString(lastTopic.text) { return lastTopic }
+        guard let text = LiveAttributes.singleTopic(name, nil, nil) else { return nil }
+        let topic = try LiveAttributes.topic(text)
+        lastTopic = topic
+        return topic
+    }
+
     package func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]] {
+        text(of: reply, to: reference).map { [$0] } ?? []
+    }
+
+    package func forEachText(of reply: Reply, to reference: RequestReference, _ body: ([UInt8]) -> Void) {
+        if let text = text(of: reply, to: reference) { body(text) }
+    }
+
+    /// Returns nil if the reply belongs to a batch that still waits for other replies.
+    private func text(of reply: Reply, to reference: RequestReference) -> [UInt8]? {
         // Replies never use the `compact` encoding, because `compact` omits message ids. Clients need these ids to page
         // through history.
         let text = LiveReplies.text(reply, to: reference, variant == .compact ? .plain : variant)
-        guard let number = reference.batch, reply.isLast else { return [text] }
-        return batches.addResponse(text, to: number).map { [$0] } ?? []
+        guard let number = reference.batch, reply.isLast else { return text }
+        return batches.addResponse(text, to: number)
     }
 
     package func encode(_ notice: Notice) -> [UInt8]? {

@@ -48,12 +48,10 @@ enum LiveEvents {
         writer.beginObject(verbatim: #"{"type":"event","topic":"#)
         writer.string(message.topic.text)
         if variant != .compact || message.event != "new-message" {
-            writer.verbatim(#","event":"#)
-            writer.string(message.event)
+            writer.member(#","event":"#, string: message.event)
         }
         if variant != .compact {
-            writer.verbatim(#","source":"#)
-            writer.string(message.source)
+            writer.member(#","source":"#, string: message.source)
         }
         writer.verbatim(#","data":"#)
         switch variant {
@@ -71,12 +69,10 @@ enum LiveEvents {
             writer.string(key)
         }
         if !message.publisher.isEmpty {
-            writer.verbatim(#","user":"#)
-            writer.string(message.publisher)
+            writer.member(#","user":"#, string: message.publisher)
         }
         if let messageID = message.messageID {
-            writer.verbatim(#","messageId":"#)
-            writer.string(messageID)
+            writer.member(#","messageId":"#, string: messageID)
         }
         if let row = message.row {
             writer.key("revision")
@@ -114,14 +110,11 @@ enum LiveEvents {
         writer.key("id")
         writer.string(upTo: MessageIdentifier.length) { MessageIdentifier.write(partition.origin, time, to: $0) }
         writeOffset(partition, offset, to: &writer)
-        writer.verbatim(#","timestamp":"#)
-        writer.string(upTo: Timestamp.limit) { Timestamp.write(time.wall, to: $0) }
+        writer.member(#","timestamp":"#, stringUpTo: Timestamp.limit) { Timestamp.write(time.wall, to: $0) }
     }
 
     private static func writeOffset(_ partition: Partition, _ offset: UInt64, to writer: inout JSONWriter) {
-        writer.verbatim(#","partition":"#)
-        writer.string(upTo: Partition.textLimit) { partition.write(to: $0) }
-        writer.verbatim(#","offset":"#)
-        writer.unsigned(offset)
+        writer.member(#","partition":"#, stringUpTo: Partition.textLimit) { partition.write(to: $0) }
+        writer.member(#","offset":"#, unsigned: offset)
     }
 }

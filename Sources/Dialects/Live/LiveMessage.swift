@@ -32,22 +32,35 @@ struct LiveMessage {
             throw .invalidMessage(
                 "the message is \(view.kind.rawValue); it must be an object {\"method\": …, \"attributes\": {…}}")
         }
-        let fields = try view.requestFields(Self.keys)
+        try self.init(try view.requestFields(Self.keys), method: &method, id: &id)
+    }
+
+    /// Finds the top-level fields of a text frame, and the attributes of a publish, in one pass. Returns nil for an
+    /// invalid or unusual frame, which needs ``init(text:method:id:)``.
+    static func fields(in text: [UInt8]) -> (outer: JSONFields, inner: JSONFields)? {
+        JSONFields.parse(text, keys, innerNames: LiveCommands.publishKeys, at: 2)
+    }
+
+    /// - Parameter fields: the values of `id`, `method` and `attributes`.
+    init(_ fields: JSONFields, method: inout String, id: inout [UInt8]?) throws(Refusal) {
         id = try Self.id(fields[0])
-        method = fields[1]?.string ?? ""
+        let (name, attributes) = (fields[1], fields[2] ?? .emptyObject)
+        method = name?.string ?? ""
         // Shorten an overlong method name, because the error response repeats the name. No valid name is this long.
         if method.utf8.count > 64 { method = method.excerpt() }
-        guard let name = fields[1] else { throw .invalidMessage("\"method\" is missing; \(Self.methodsKnown)") }
+        guard let name else { throw .invalidMessage("\"method\" is missing; \(Self.methodsKnown)") }
         guard name.kind == .string else {
             throw .invalidMessage("\"method\" is \(name.kind.rawValue); it must be a string")
         }
-        if let attributes = fields[2], attributes.kind != .object {
+        guard attributes.kind == .object else {
             throw .invalidMessage("\"attributes\" is \(attributes.kind.rawValue); it must be an object")
         }
         self.id = id
         self.method = method
-        attributes = fields[2] ?? .emptyObject
+        self.attributes = attributes
     }
+
+    var isPublish: Bool { method == "publish" || method == "new-message" }
 
     /// Returns a reference to this request. The broker's reply will carry the same reference.
     ///

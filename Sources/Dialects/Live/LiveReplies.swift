@@ -22,34 +22,29 @@ enum LiveReplies {
 
     /// Encodes a successful response. `body` writes its data.
     static func success(_ reference: RequestReference, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
-        var writer = responseStart(reference, isOK: true)
-        writer.verbatim(#","data":"#)
+        var writer = responseStart(reference)
+        writer.verbatim(#","ok":true,"data":"#)
         body(&writer)
         writer.endObject()
         return writer.bytes
     }
 
     static func refusal(_ refusal: Refusal, to reference: RequestReference) -> [UInt8] {
-        var writer = responseStart(reference, isOK: false)
-        writer.key("error")
-        writer.string(refusal.sentence)
-        writer.key("code")
-        writer.string(refusal.code)
+        var writer = responseStart(reference)
+        writer.member(#","ok":false,"error":"#, string: refusal.sentence)
+        writer.member(#","code":"#, string: refusal.code)
         writer.endObject()
         return writer.bytes
     }
 
-    private static func responseStart(_ reference: RequestReference, isOK: Bool) -> JSONWriter {
+    private static func responseStart(_ reference: RequestReference) -> JSONWriter {
         var writer = JSONWriter(reservingCapacity: 256)
-        writer.beginObject(verbatim: #"{"type":"response""#)
         if let id = reference.id {
-            writer.verbatim(#","id":"#)
-            writer.raw(id)
+            writer.member(#"{"type":"response","id":"#, raw: id)
+            writer.member(#","method":"#, string: reference.method)
+        } else {
+            writer.member(#"{"type":"response","method":"#, string: reference.method)
         }
-        writer.verbatim(#","method":"#)
-        writer.string(reference.method)
-        writer.verbatim(#","ok":"#)
-        writer.bool(isOK)
         return writer
     }
 
@@ -75,8 +70,7 @@ enum LiveReplies {
             writer.string(filter.text)
         case .published(_, let receipt, let acknowledgement):
             LiveEvents.writePosition(receipt.partition, receipt.offset, receipt.time, to: &writer)
-            writer.verbatim(#","ack":"#)
-            writer.string(acknowledgement.rawValue)
+            writer.member(#","ack":"#, string: acknowledgement.rawValue)
         case .topicCreated(let definition): name(definition.name, "created", to: &writer)
         case .topicDestroyed(let topic): name(topic, "destroyed", to: &writer)
         case .topicChanged(let definition):

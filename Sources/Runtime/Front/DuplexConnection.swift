@@ -184,15 +184,18 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     // MARK: Requests
 
     /// Adds a decoded request to `requests`, to be submitted later.
-    ///
-    /// If the request asks to discard the client's will, this method discards the will at once. Otherwise the client
-    /// could reconnect while the request is still queued, and the node would publish the will.
     func append(
         _ request: consuming Request, of connection: ConnectionID,
         to requests: inout [(connection: ConnectionID, request: Request)]
     ) {
-        if case .consumer(.close(_, keepsWill: false)) = request.command { loop.discardWill(of: connection) }
+        discardWillIfAsked(by: request.command, of: connection)
         requests.append((connection, request))
+    }
+
+    /// Call this as soon as a command is decoded. Otherwise the client could reconnect while the command is still
+    /// queued, and the node would publish the will that the client asked to discard.
+    func discardWillIfAsked(by command: Command, of connection: ConnectionID) {
+        if case .consumer(.close(_, keepsWill: false)) = command { loop.discardWill(of: connection) }
     }
 
     /// Submits the requests, or queues them behind the postponed ones.
@@ -491,7 +494,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if case .subscribed = reply { backlog?.stopKeepingReplies() }
         let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
         if let translator {
-            for answer in translator.encode(reply, to: reference) { writeReply(opcode, answer) }
+            translator.forEachText(of: reply, to: reference) { writeReply(opcode, $0) }
             if let connection, stage == .open {
                 let requests = translator.requestsAfterReply()
                 if !requests.isEmpty { submitDialectRequests(requests.map { (connection, $0) }) }

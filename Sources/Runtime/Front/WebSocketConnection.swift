@@ -125,9 +125,14 @@ final class WebSocketConnection: DuplexConnection {
                 size += text.count
                 guard !isUnauthenticated || countBeforeAuthentication(text) else { continue }
                 if !isUnauthenticated, let translator, let connection {
-                    let translated = translator.requests(for: text)
-                    noOps.note(translated)
-                    for request in translated { append(request, of: connection, to: &requests) }
+                    let start = requests.count
+                    translator.forEachRequest(in: text) { requests.append((connection, $0)) }
+                    if requests.count == start { noOps.noteWithoutRequest() }
+                    for index in start..<requests.count {
+                        let command = requests[index].request.command
+                        noOps.note(command)
+                        discardWillIfAsked(by: command, of: connection)
+                    }
                 } else {
                     let steps =
                         isUnauthenticated ? dialect.stepsBeforeAuthentication(for: text) : dialect.steps(for: text)
