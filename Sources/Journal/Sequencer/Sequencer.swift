@@ -433,6 +433,42 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
+    /// Admits several records in order. Returns whether each one was taken.
+    ///
+    /// The result is the same as admitting the records one by one. But consecutive messages of one partition share the
+    /// lookups of their journal and their topic.
+    package mutating func admit(
+        _ records: [Record], isSyncDeferred: Bool, at wall: WallTime, into batch: inout [Sequenced]
+    ) -> [Bool] {
+        var taken = [Bool](repeating: true, count: records.count)
+        batch.reserveCapacity(batch.count + records.count)
+        var start = 0
+        while start < records.count {
+            taken[start] = admit(records[start], isSyncDeferred: isSyncDeferred, at: wall, into: &batch) == .taken
+            var end = start + 1
+            // If a message is delivered, its topic has not been deleted. So its successors are delivered too.
+            if taken[start], !batch[batch.count - 1].isSilent {
+                while end < records.count, records[end].isPlainSuccessor(of: records[end - 1]) {
+                    sequence += 1
+                    batch.append(Sequenced(sequence: sequence, record: records[end], isSyncDeferred: isSyncDeferred))
+                    end += 1
+                }
+                if end > start + 1 { advance(through: records[end - 1], at: wall) }
+            }
+            start = end
+        }
+        return taken
+    }
+
+    /// Advances a peer's journal, the partition's last offset and the clock to the message in `record`.
+    private mutating func advance(through record: Record, at wall: WallTime) {
+        guard let message = record.message else { return }
+        vector.advance(record.origin, record.slot, to: record.position)
+        let topicGeneration = TopicGeneration(name: message.topic, generation: message.generation)
+        heads[topicGeneration, default: Heads()].advance(record.partition(of: message), to: message.offset)
+        clock.observe(record.time, at: wall)
+    }
+
     /// Skips a range of records that a peer reports as gone, for example because they have expired. Returns false if
     /// this node is still missing records before that range.
     package mutating func skip(_ run: Model.AbsentRange) -> Bool {
@@ -589,6 +625,19 @@ package struct Sequencer: Sendable {
             rows.forget(topicGeneration)
             restated[before.name] = nil
         }
+    }
+}
+
+extension Record {
+    /// Whether this record needs no checks of its own once `previous` has been admitted. It must be the next record of
+    /// the same journal, and a later message of the same partition. It must have no id, no time to live and no row.
+    fileprivate func isPlainSuccessor(of previous: Record) -> Bool {
+        guard previous.position > 0, position == previous.position + 1, slot == previous.slot,
+            origin == previous.origin, seen == previous.seen, time >= previous.time,
+            let message, let earlier = previous.message
+        else { return false }
+        return message.offset > earlier.offset && message.generation == earlier.generation && message.messageID == nil
+            && message.expiry == nil && message.row == nil && message.topic == earlier.topic
     }
 }
 

@@ -358,9 +358,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
         let now = shared.now
         return shared.sequence(from: nil) { sequencer, batch in
-            let taken = records.map {
-                sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: now, into: &batch) == .taken
-            }
+            let taken = sequencer.admit(records, isSyncDeferred: isSyncDeferred, at: now, into: &batch)
             return (taken, sequencer.sequence)
         }
     }

@@ -19,10 +19,7 @@ final class BenchLedger: ReplicaLedger {
     var wall: WallTime { WallTime(milliseconds: 1_000) }
 
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
-        let taken = records.map {
-            sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: WallTime(milliseconds: 1_000), into: &batch)
-                == .taken
-        }
+        let taken = sequencer.admit(records, isSyncDeferred: isSyncDeferred, at: wall, into: &batch)
         return (taken, sequencer.sequence)
     }
 

@@ -29,7 +29,7 @@ final class VirtualLedger: ReplicaLedger {
 
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
         let taken = sequence { sequencer, wall, batch in
-            records.map { sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: wall, into: &batch) == .taken }
+            sequencer.admit(records, isSyncDeferred: isSyncDeferred, at: wall, into: &batch)
         }
         return (taken, sequencer.sequence)
     }
