@@ -9,11 +9,11 @@ extension Log {
         guard let last = batch.last else { return }
         if let failure { throw failure }
         var (previous, size, count) = (appendedThrough, SegmentFormat.batchHeaderSize, 0)
-        for sequenced in batch {
-            precondition(sequenced.sequence > previous, "local sequence numbers must increase")
-            previous = sequenced.sequence
-            guard !sequenced.record.isOfMemory else { continue }
-            size += RecordBuffer.cost(of: sequenced.record)
+        for index in batch.indices {
+            precondition(batch[index].sequence > previous, "local sequence numbers must increase")
+            previous = batch[index].sequence
+            guard !batch[index].record.isOfMemory else { continue }
+            size += RecordBuffer.cost(of: batch[index].record)
             count += 1
         }
         var writer = BatchWriter(reservingCapacity: size, frames: count)

@@ -1,4 +1,3 @@
-import DequeModule
 import Journal
 import Model
 
@@ -8,8 +7,9 @@ struct LogLoop: ~Copyable {
     let settings: LogThread.Settings
     let clocks: @Sendable () -> Now
     let observer: any LogObserver
-    /// Records that have a sequence number but are not written to the log yet.
-    private var pending = Deque<Sequenced>()
+    /// Records that have a sequence number but are not written to the log yet. A slice can share the storage of a
+    /// batch, so a batch that is written on its own is never copied.
+    private var pending: ArraySlice<Sequenced> = []
     private var reads: ReadQueue
     private var indexBudget: IndexBudget?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
@@ -62,7 +62,7 @@ struct LogLoop: ~Copyable {
         scrubAt = settings.scrubRate > 0 ? now + settings.scrubDelay : .distantFuture
     }
 
-    static func cost(of batch: [Sequenced]) -> Int { batch.reduce(0) { $0 + cost(of: $1.record) } }
+    static func cost(of batch: [Sequenced]) -> Int { batch.indices.reduce(0) { $0 + cost(of: batch[$1].record) } }
 
     private static func cost(of record: Record) -> Int { 128 + record.payloadCount }
 
@@ -183,7 +183,7 @@ struct LogLoop: ~Copyable {
     private mutating func execute(_ command: LogCommand, _ written: (Int) -> Void) {
         switch command {
         case .append(let batch):
-            pending.append(contentsOf: batch)
+            if pending.isEmpty { pending = batch[...] } else { pending += batch }
             if isStalled, batch.contains(where: \.record.makesRoom) { retryAt = .zero }
         case .skip(let run): log.skip(run)
         case .read(let read, let reply): reads.add(.topic(read, reply))
@@ -232,20 +232,22 @@ struct LogLoop: ~Copyable {
     private mutating func write(_ written: (Int) -> Void) {
         guard !isStalled || isClosing || clocks().monotonic >= retryAt else { return }
         while !pending.isEmpty {
-            var (end, cost) = (0, 0)
-            while end < pending.count, cost < Self.batchLimit {
+            var (end, cost) = (pending.startIndex, 0)
+            while end < pending.endIndex, cost < Self.batchLimit {
                 cost += Self.cost(of: pending[end].record)
                 end += 1
             }
-            let batch = end == pending.count ? Array(pending) : Array(pending[..<end])
+            let batch = Array(pending[..<end])
             do {
                 if !hasFailed { try append(batch) }
             } catch {
                 if let failure = log.failure { fail(failure) } else { stall(error) }
+                // A stall can last long, so release the records that are written. The slice would keep them alive.
+                pending = Array(pending)[...]
                 return
             }
             scheduleSync(of: batch)
-            pending.removeFirst(end)
+            pending = pending[end...]
             written(cost)
         }
         pending = []

@@ -6,8 +6,13 @@ struct RecordBuffer: Sendable {
     /// The approximate memory used by one record, in bytes, not counting its payload.
     static let overhead = 256
 
-    // Only the sequence number and the record are stored, because a whole `Sequenced` value needs much more memory.
-    private var storage = Deque<(sequence: UInt64, record: Record)>()
+    /// Smaller than a whole `Sequenced`. It is not a tuple, because the runtime destroys tuples in a slow, generic way.
+    private struct Element {
+        let sequence: UInt64
+        let record: Record
+    }
+
+    private var storage = Deque<Element>()
     private var peak = PeakCount()
     private(set) var bytes = 0
     /// The user who owns the topic, if this is the ring buffer of a memory topic. ``RingUsage`` charges the buffer's
@@ -27,7 +32,7 @@ struct RecordBuffer: Sendable {
 
     mutating func append(_ record: Record, sequence: UInt64) {
         bytes += Self.cost(of: record)
-        storage.append((sequence, record))
+        storage.append(Element(sequence: sequence, record: record))
     }
 
     /// Removes the oldest records while the buffer is larger than `limit` bytes, but keeps at least one. Returns the
@@ -47,11 +52,11 @@ struct RecordBuffer: Sendable {
 
     /// Removes the oldest record. Returns its sequence number and the number of bytes freed.
     mutating func removeFirst() -> (sequence: UInt64, cost: Int) {
-        let (sequence, record) = storage.removeFirst()
+        let oldest = storage.removeFirst()
         peak.shrinkIfSparse(&storage, keeping: 4)
-        let cost = Self.cost(of: record)
+        let cost = Self.cost(of: oldest.record)
         bytes -= cost
-        return (sequence, cost)
+        return (oldest.sequence, cost)
     }
 
     /// The index of the first record whose local sequence number is at least `sequence`.
