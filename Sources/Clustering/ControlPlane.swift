@@ -147,7 +147,9 @@ package struct ControlPlane {
             replication.receive(frame, from: node, boot: boot, in: &turn)
         case .sequenced(let batch):
             replication.sequenced(batch, in: &turn)
-            if let last = batch.last(where: \.record.isDeparture) { unsyncedDeparture = last.sequence }
+            for index in batch.indices where batch[index].record.isDeparture {
+                unsyncedDeparture = batch[index].sequence
+            }
         case .synced(let sequence):
             replication.synced(through: sequence, in: &turn)
             if let departure = unsyncedDeparture, departure <= sequence {

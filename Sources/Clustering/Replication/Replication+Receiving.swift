@@ -84,7 +84,10 @@ extension Replication {
     ) -> [Slot: UInt64] {
         var early: [Slot: UInt64] = [:]
         var held: VersionVector?
-        for (record, isTaken) in zip(records, taken) {
+        // An accepted record of a disk topic matters here only if it answers a pull.
+        let isPulling = !pulls.isEmpty
+        for number in records.indices where !taken[number] || isPulling || records[number].position == 0 {
+            let (record, isTaken) = (records[number], taken[number])
             let memoryPartition = record.memoryPartition
             if isTaken {
                 pulls.progressed(record.origin, at: turn.now)

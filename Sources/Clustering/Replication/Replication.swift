@@ -129,17 +129,16 @@ package struct Replication {
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
         let (end, presenceVersion) = (tail.end, presence.version)
-        // A peer's message needs none of these steps. Skip it without copying it, which would retain the record.
-        for index in batch.indices where batch[index].record.origin == own || batch[index].mayChangeRegistry {
-            let entry = batch[index]
-            if let transition = entry.transition { publishedTopics.apply(transition) }
-            if entry.record.slot == .system {
-                let shifts = presence.registryChanged(by: entry, topics: turn.ledger.topicEntry)
+        // A variable for the element would copy it, and so retain its record.
+        for index in batch.indices {
+            if batch[index].changesTopic, let transition = batch[index].transition { publishedTopics.apply(transition) }
+            if batch[index].record.slot == .system {
+                let shifts = presence.registryChanged(by: batch[index], topics: turn.ledger.topicEntry)
                 report(shifts, in: &turn)
             }
-            guard entry.record.origin == own else { continue }
-            tail.append(entry)
-            publishedTopics.published(entry.record)
+            guard batch[index].record.origin == own else { continue }
+            tail.append(batch[index])
+            publishedTopics.published(batch[index].record)
         }
         if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }
     }
@@ -337,7 +336,7 @@ package struct Replication {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
 
-    private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
+    private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }
 
     /// When the next short task is due on any lane (replication connection). A short task either sends a delayed
     /// acknowledgement, or continues the search for topics that match a peer's wildcards.
@@ -415,10 +414,6 @@ package struct Replication {
         // Search the indices, because `firstIndex(where:)` would copy every element of `lanes`.
         lanes.indices.first { lanes[$0].peer == peer }
     }
-}
-
-extension Sequenced {
-    fileprivate var mayChangeRegistry: Bool { record.slot == .system || changesTopic }
 }
 
 /// The state of a lane (the replication connection to one peer), for operators.

@@ -15,12 +15,16 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of bytes in flight to a peer.
     package var windowBytes = 4 * 1_024 * 1_024
     /// The size in bytes of the buffer that holds this node's newest records. Peers that are almost up to date are
-    /// served from it instead of from the log.
+    /// served from it instead of from the log. The encoded form of the last few records takes up to
+    /// ``EncodedRecords/byteLimit`` on top of this.
     package var tailBytes = 8 * 1_024 * 1_024
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
     /// How often this node sends a heartbeat (pulse) to each peer.
     package let pulseInterval: Duration = .milliseconds(250)
+    /// How often this node runs its periodic tasks, such as checking whether a heartbeat is due. This is half of
+    /// ``pulseInterval``.
+    package let tickInterval: Duration = .milliseconds(125)
     /// How often this node sends its clock reading to each peer.
     package let clockInterval: Duration = .seconds(10)
     /// How long to wait for an acknowledgement before all unacknowledged frames are sent again.

@@ -63,6 +63,31 @@ struct SyncedRecordsTests {
         #expect(records.vector[origin, .system] == 7)
     }
 
+    @Test("advance every journal exactly as far as the sync reaches, if the journals are mixed")
+    func mixed() throws {
+        let other = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 100))
+        let slot = Slot(of: try TopicName("a"))
+        let body = record(1, sequence: 1).record.body
+        let journals: [(origin: Origin, slot: Slot, position: UInt64)] = [
+            (origin, slot, 1), (origin, slot, 2), (origin, slot, 0), (other, slot, 3), (origin, slot, 4),
+            (origin, .system, 5), (origin, .system, 6),
+        ]
+        let batch = zip(journals, UInt64(1)...).map { journal, sequence in
+            let record = Record(
+                origin: journal.origin, slot: journal.slot, position: journal.position, time: .zero, seen: 0, body: body
+            )
+            return Sequenced(sequence: sequence, record: record)
+        }
+        var expected = VersionVector()
+        for (journal, item) in zip(journals, batch) {
+            expected.advance(journal.origin, journal.slot, to: journal.position)
+            var records = SyncedRecords(VersionVector(), through: 0)
+            records.append(batch, at: .zero)
+            records.synced(through: item.sequence, at: .zero)
+            #expect(records.vector == expected, "through \(item.sequence)")
+        }
+    }
+
     @Test("are reported as stalled if the disk syncs none of the waiting records in time")
     func stalled() {
         var records = SyncedRecords(VersionVector(), through: 0)

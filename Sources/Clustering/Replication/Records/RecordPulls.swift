@@ -16,6 +16,9 @@ package struct RecordPulls {
 
     package init() {}
 
+    /// Whether no pull is open.
+    var isEmpty: Bool { pulls.isEmpty }
+
     /// Whether this node is currently asking a peer for the records that the process `origin` wrote.
     package func isPulling(_ origin: Origin) -> Bool { pulls[origin] != nil }
 

@@ -33,6 +33,11 @@ package struct SyncedRecords {
             position = item.record.position
             bytes = RecordTail.cost(of: item.record)
         }
+
+        /// Whether this record comes later in the same journal, so that its position covers the other record too.
+        func follows(_ other: Entry) -> Bool {
+            position > other.position && slot == other.slot && origin == other.origin
+        }
     }
 
     /// Initializes the state from the contents of the log at startup.
@@ -67,11 +72,14 @@ package struct SyncedRecords {
     package mutating func synced(through sequence: UInt64, at now: MonotonicTime) {
         if sequence > through { lastSync = now }
         through = max(through, sequence)
-        while let entry = unsynced.first, entry.sequence <= sequence {
-            unsynced.removeFirst()
-            vector.advance(entry.origin, entry.slot, to: entry.position)
+        let count = unsynced.firstIndex { $0.sequence > sequence } ?? unsynced.count
+        for index in 0..<count {
+            let entry = unsynced[index]
             unsyncedBytes -= entry.bytes
+            if index + 1 < count, unsynced[index + 1].follows(entry) { continue }
+            vector.advance(entry.origin, entry.slot, to: entry.position)
         }
+        unsynced.removeFirst(count)
         let passed = absent.prefix { $0.sequence <= sequence }
         for entry in passed { vector.advance(entry.run.origin, entry.run.slot, to: entry.run.to) }
         absent.removeFirst(passed.count)

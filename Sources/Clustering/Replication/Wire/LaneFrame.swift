@@ -13,6 +13,8 @@ package struct LaneFrame: Sendable {
     package static let targetBytes = 64 * 1_024
     /// The maximum size of everything before the items, in bytes: the version and four varints.
     static let maximumHeaderBytes = 41
+    /// The encoded size of a small message, in bytes.
+    private static let typicalItemBytes = 128
     /// A reserved value of ``credit`` that means "send nothing for now, but my disk works". A credit of 0 cannot be
     /// used for this, because it means that the disk has failed or cannot keep up.
     ///
@@ -76,6 +78,8 @@ package struct LaneFrame: Sendable {
         var frame = LaneFrame(
             version: version, sequence: try reader.ordinal(), received: try reader.ordinal(),
             durable: try reader.ordinal(), credit: try reader.varint(), items: [])
+        // Most frames hold small messages. Make room for them now, because growing the array moves all its items.
+        frame.items.reserveCapacity(min(reader.remaining, targetBytes) / typicalItemBytes)
         var previous: Message?
         while !reader.isAtEnd {
             let item = try LaneItem.decode(from: &reader, after: previous)
