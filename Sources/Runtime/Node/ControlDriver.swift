@@ -39,22 +39,27 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
 
 /// Runs the control plane on its own event loop, and performs the I/O that it requests.
 ///
-/// A separate loop keeps the node responsive to its peers while the client loops are busy.
+/// A separate loop keeps the node responsive to its peers while the client loops are busy. While the loop is idle, the
+/// thread that receives frames may run the control plane instead (see ``receive(_:)``).
 package final class ControlDriver: Sendable {
     private let loop: any EventLoop
     private let inbox: Mutex<Inbox>
     private let confirmations = Mutex<[UInt64: @Sendable () -> Void]>([:])
-    private let core: NIOLoopBoundBox<Core>
+    /// Only the control loop may wait for this lock, because the control plane can be busy for seconds.
+    private let core: Mutex<Core>
     /// Set by ``end()``. Later requests are refused, because a stopped event loop would drop them and leave the caller
     /// waiting forever.
     private let hasEnded = Mutex(false)
+
+    /// ``receive(_:)`` processes batches of up to this many bytes on the caller's thread (64 KiB).
+    package static let directReceiveLimit = 64 << 10
 
     private struct Inbox {
         private var inputs: [ControlPlane.Input] = []
         /// The records that have arrived since `inputs` was last appended to. They will be added to `inputs` as a
         /// single element, so that peers get them in one frame.
         private var records: [Sequenced] = []
-        /// Whether the loop is processing the inbox or is about to.
+        /// Whether a thread is processing the inbox or is about to.
         var isWakeRequested = false
         /// Whether this node has a replication connection to any peer.
         var hasLanes = false
@@ -90,6 +95,13 @@ package final class ControlDriver: Sendable {
             return exchange(&inputs, with: [])
         }
 
+        /// Removes and returns the records, but only if the inbox holds no other input.
+        mutating func drainRecords() -> [Sequenced] {
+            guard inputs.isEmpty else { return [] }
+            recordBytes = 0
+            return exchange(&records, with: [])
+        }
+
         /// Returns true if the caller must wake the control loop: the input is urgent, and no wakeup is pending yet.
         /// The wakeup then counts as pending.
         mutating func requestWake(if isUrgent: Bool = true) -> Bool {
@@ -99,8 +111,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// The state that only the control loop uses. If this were a struct, reading one property could copy all of it,
-    /// including the control plane.
+    /// The control plane and the state that goes with it. If this were a struct, reading one property could copy all of
+    /// it, including the control plane.
     private final class Core {
         var plane: ControlPlane
         let ledger: PeerLedger
@@ -131,20 +143,19 @@ package final class ControlDriver: Sendable {
     package init(
         loop: any EventLoop, plane: ControlPlane, ledger: PeerLedger, clock: @escaping @Sendable () -> Now,
         logger: Logger
-    ) async throws {
+    ) {
         self.loop = loop
         inbox = Mutex(Inbox(at: clock().monotonic))
-        core = try await loop.submit {
-            NIOLoopBoundBox(
-                Core(plane: plane, ledger: ledger, clock: clock, logger: logger), eventLoop: loop)
-        }.get()
+        core = Mutex(Core(plane: plane, ledger: ledger, clock: clock, logger: logger))
     }
 
     /// Sets the host and processes the inputs that are queued already.
     package func start(_ host: any ControlPlaneHost) {
         loop.execute {
-            self.core.value.host = host
-            self.drain()
+            self.core.withLock { core in
+                core.host = host
+                self.drain(core)
+            }
         }
     }
 
@@ -159,6 +170,48 @@ package final class ControlDriver: Sendable {
 
     package func post(_ inputs: [ControlPlane.Input]) {
         if enqueue(inputs) { wake() }
+    }
+
+    /// Passes inputs from the bus to the control plane.
+    ///
+    /// Waking the control loop costs more than processing a few frames. So if the control plane has nothing else to do,
+    /// this method processes a small batch of frames on the calling thread. Otherwise it works like `post`.
+    package func receive(_ inputs: [ControlPlane.Input]) {
+        guard Self.isSmallBatchOfFrames(inputs), core.withLockIfAvailable({ applyIfIdle(inputs, $0) }) == true else {
+            return post(inputs)
+        }
+    }
+
+    private static func isSmallBatchOfFrames(_ inputs: [ControlPlane.Input]) -> Bool {
+        var bytes = 0
+        for input in inputs {
+            guard case .frame(let frame, _, _) = input else { return false }
+            bytes += frame.count
+        }
+        return bytes > 0 && bytes <= directReceiveLimit
+    }
+
+    /// Processes frames, unless earlier inputs are queued or a timer is due. Returns whether it did.
+    ///
+    /// The only other input that this method processes is new records. All other work can take long, and is left to the
+    /// control loop, so that the calling thread soon returns to its sockets.
+    private func applyIfIdle(_ frames: [ControlPlane.Input], _ core: Core) -> Bool {
+        let now = core.clock().monotonic
+        // Mark a wakeup as pending, so that the frames' records do not wake the loop when they reach the inbox.
+        guard now < core.timerAt, inbox.withLock({ $0.requestWake(if: $0.hasLanes && $0.isEmpty) }) else {
+            return false
+        }
+        core.apply(frames, at: now)
+        let records = inbox.withLock { inbox in
+            inbox.isWakeRequested = false
+            return inbox.drainRecords()
+        }
+        if !records.isEmpty { core.apply([.sequenced(records)], at: now) }
+        let deadline = core.plane.nextDeadline(after: now)
+        perform(core)
+        schedule(deadline, after: now, core)
+        updateHasLanes(core)
+        return true
     }
 
     /// Enqueues inputs without waking the loop. Returns whether the caller must call ``wake()``.
@@ -204,7 +257,7 @@ package final class ControlDriver: Sendable {
         if inbox.withLock({ $0.requestWake(if: $0.hasQuietSync) }) { wake() }
     }
 
-    package func wake() { loop.execute { self.drain() } }
+    package func wake() { loop.execute { self.core.withLock { self.drain($0) } } }
 
     /// Tells the other nodes which topic filters an event loop has subscribed to or unsubscribed from. Calls
     /// `confirmed` when every reachable member has acknowledged the change.
@@ -239,8 +292,10 @@ package final class ControlDriver: Sendable {
         _ body: @escaping @Sendable (ControlPlane, MonotonicTime) -> Result
     ) async throws -> Result {
         try await submit {
-            self.drain()
-            return body(self.core.value.plane, self.core.value.clock().monotonic)
+            self.core.withLock { core in
+                self.drain(core)
+                return body(core.plane, core.clock().monotonic)
+            }
         }.get()
     }
 
@@ -266,8 +321,10 @@ package final class ControlDriver: Sendable {
         _ body: @escaping @Sendable (ControlPlane) -> Answer, answer: @escaping @Sendable (Answer?) -> Void
     ) {
         submit {
-            self.drain()
-            return body(self.core.value.plane)
+            self.core.withLock { core in
+                self.drain(core)
+                return body(core.plane)
+            }
         }.whenComplete { result in
             switch result {
             case .success(let value): answer(value)
@@ -276,8 +333,7 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    private func drain() {
-        let core = core.value
+    private func drain(_ core: Core) {
         guard core.host != nil else { return }
         let now = core.clock().monotonic
         // Process the inbox twice. If the first pass handles a frame from a peer, the frame's records may be added to
@@ -295,15 +351,17 @@ package final class ControlDriver: Sendable {
             core.apply([.tick], at: now)
             deadline = core.plane.nextDeadline(after: now)
         }
-        perform()
-        schedule(deadline, after: now)
-        updateHasLanes()
+        perform(core)
+        schedule(deadline, after: now, core)
+        updateHasLanes(core)
     }
 
     /// Sets the inbox's `hasLanes` flag if this node has a replication connection to any peer, and clears the flag
     /// otherwise. While the flag is set, new records in the inbox wake this driver at once.
-    private func updateHasLanes() {
-        let hasLanes = core.value.plane.hasLanes()
+    ///
+    /// Also wakes the loop if there is a connection and inputs are still waiting.
+    private func updateHasLanes(_ core: Core) {
+        let hasLanes = core.plane.hasLanes()
         let isLate = inbox.withLock { inbox in
             inbox.hasLanes = hasLanes
             return inbox.requestWake(if: hasLanes && !inbox.isEmpty)
@@ -336,32 +394,34 @@ package final class ControlDriver: Sendable {
         return merged
     }
 
-    private func schedule(_ deadline: MonotonicTime, after now: MonotonicTime) {
-        guard deadline < core.value.timerAt || core.value.timerAt <= now else { return }
-        core.value.timer?.cancel()
-        core.value.timerAt = deadline
+    private func schedule(_ deadline: MonotonicTime, after now: MonotonicTime, _ core: Core) {
+        guard deadline < core.timerAt || core.timerAt <= now else { return }
+        core.timer?.cancel()
+        core.timerAt = deadline
         guard deadline < .distantFuture else { return }
         let wait = max(1_000_000, (deadline - now).nanoseconds)
-        core.value.timer = loop.scheduleTask(in: .nanoseconds(wait)) {
-            self.core.value.timerAt = .distantFuture
-            self.drain()
+        core.timer = loop.scheduleTask(in: .nanoseconds(wait)) {
+            self.core.withLock { core in
+                core.timerAt = .distantFuture
+                self.drain(core)
+            }
         }
     }
 
-    private func perform() {
-        guard let host = core.value.host else { return }
+    private func perform(_ core: Core) {
+        guard let host = core.host else { return }
         var frames: [(NodeID, [UInt8])] = []
-        for effect in core.value.drainEffects() {
+        for effect in core.drainEffects() {
             switch effect {
             case .removeMembers(let nodes): host.removeMembers(nodes)
             case .connect(let node, let hostPort): host.bus.connect(node, at: hostPort)
             case .disconnect(let node): host.bus.disconnect(node)
             case .memberChanged(let member, let before):
-                report(member, from: before)
-                let versions = core.value.plane.members.filter(\.state.isLiving).map(\.wireVersion)
+                report(member, from: before, core)
+                let versions = core.plane.members.filter(\.state.isLiving).map(\.wireVersion)
                 host.reportLowestWireVersion(versions.min() ?? WireVersions.spoken.highest)
             case .isolated(let seeds):
-                core.value.logger.warning(
+                core.logger.warning(
                     """
                     no other node has answered yet: check that a node runs at one of these addresses, that its gossip \
                     port (UDP) is reachable, and that both nodes have the same cluster key and cluster name
@@ -371,7 +431,7 @@ package final class ControlDriver: Sendable {
             case .peers(let peers): host.reportPeers(peers)
             case .removed: host.reportRemoval()
             case .replication(.send(let peer, let frame)):
-                if frame.count > host.bus.frameLimit { refused(frame.count, for: peer) }
+                if frame.count > host.bus.frameLimit { refused(frame.count, for: peer, core) }
                 frames.append((peer, frame))
             case .replication(.read(let purpose, let read)):
                 host.read(read) { chunk in
@@ -391,8 +451,8 @@ package final class ControlDriver: Sendable {
             case .replication(.presence): preconditionFailure("presence is handled by the control plane")
             case .replication(.reconnect(let peer)): host.bus.reconnect(peer)
             case .replication(.laneDown(let peer)):
-                let member = core.value.plane.membership.member(peer)
-                core.value.logger.warning(
+                let member = core.plane.membership.member(peer)
+                core.logger.warning(
                     """
                     a member is alive, but this node cannot exchange messages with it: check that each of the two \
                     nodes can reach the bus port (TCP) of the other
@@ -400,34 +460,34 @@ package final class ControlDriver: Sendable {
                     metadata: [
                         "peer": "\(peer)", "name": "\(member?.name ?? "unknown")",
                         "bus": "\(member.map { "\($0.bus)" } ?? "unknown")",
-                        "ownBus": "\(core.value.plane.membership.local.bus)",
+                        "ownBus": "\(core.plane.membership.local.bus)",
                     ])
             case .replication(.laneUp(let peer)):
-                let name = core.value.plane.membership.member(peer)?.name ?? "unknown"
-                core.value.logger.notice(
+                let name = core.plane.membership.member(peer)?.name ?? "unknown"
+                core.logger.notice(
                     "messages are exchanged with the member again", metadata: ["peer": "\(peer)", "name": "\(name)"])
             case .replication(.outdated(let peer, let version)):
-                core.value.logger.error(
+                core.logger.error(
                     "a peer is too old to read the next record: replication to it has stopped until it is upgraded",
                     metadata: ["peer": "\(peer)", "version": "\(version)"])
-            case .replication(.oversized(let peer, let bytes)): refused(bytes, for: peer)
+            case .replication(.oversized(let peer, let bytes)): refused(bytes, for: peer, core)
             case .replication(.malformed(let error, let peer)), .malformed(let error, let peer):
-                core.value.logger.warning(
+                core.logger.warning(
                     "a frame from a peer could not be parsed", metadata: ["peer": "\(peer)", "error": "\(error)"])
             }
         }
         if !frames.isEmpty { host.bus.send(frames) }
     }
 
-    private func refused(_ bytes: Int, for peer: NodeID) {
-        let name = core.value.plane.membership.member(peer)?.name ?? "unknown"
-        core.value.logger.error(
+    private func refused(_ bytes: Int, for peer: NodeID, _ core: Core) {
+        let name = core.plane.membership.member(peer)?.name ?? "unknown"
+        core.logger.error(
             "an item is too large for the bus and was not sent to a peer",
             metadata: ["peer": "\(peer)", "name": "\(name)", "bytes": "\(bytes)"])
     }
 
-    private func report(_ member: Member, from before: MemberState?) {
-        core.value.logger.info(
+    private func report(_ member: Member, from before: MemberState?, _ core: Core) {
+        core.logger.info(
             "member changed",
             metadata: [
                 "node": "\(member.id)", "name": "\(member.name)", "state": "\(member.state)",

@@ -94,7 +94,7 @@ package final class Engine: Sendable {
             replication: Replication(
                 settings: replication, own: run.origin, vector: recovered.vector, sequence: recovered.lastSequence,
                 members: max(1, recovered.registry.members.keys.count { $0 != run.node } + 1)))
-        control = try await ControlDriver(
+        control = ControlDriver(
             loop: group.next(), plane: plane, ledger: PeerLedger(shared: ledger) { [log] in log.skip($0) },
             clock: clock,
             logger: logger)
@@ -108,7 +108,7 @@ package final class Engine: Sendable {
         let busSettings = BusSettings(descriptors: raiseDescriptorLimit())
         bus = try NanomsgBus(identity: link, keys: settings.keys, listen: settings.bus, settings: busSettings) {
             [control] events in
-            control.post(events.compactMap(ControlPlane.Input.init))
+            control.receive(events.compactMap(ControlPlane.Input.init))
         }
         do {
             gossip = try GossipSocket(identity: link, keys: settings.keys, listen: settings.gossip) {

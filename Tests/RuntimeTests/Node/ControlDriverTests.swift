@@ -1,0 +1,113 @@
+import Clustering
+import Journal
+import Logging
+import Model
+import NIOCore
+import NIOPosix
+import Runtime
+import Testing
+
+@Suite("The control driver")
+struct ControlDriverTests {
+    private static let peer = LinkSample.identity(2)
+
+    /// Runs `body` with a driver that has a lane to a peer. The driver's loop is blocked until `body` opens the gate.
+    private func withBlockedLoop(_ body: (ControlDriver, RecordingHost, LinkGate) throws -> Void) async throws {
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let link = try TestBus(1)
+        defer { link.bus.close() }
+        let now = Now(monotonic: .zero, wall: WallTime(milliseconds: 1))
+        let local = try LocalMember(
+            id: origin.node, name: "one", boot: link.identity.boot, epochMilliseconds: 1, gossip: link.hostPort,
+            bus: link.hostPort, fronts: [], wireVersion: WireVersions.spoken.highest)
+        let plane = ControlPlane(
+            membership: Membership(
+                local: local, settings: MembershipSettings(), random: RandomSource(seed: 1), at: now.monotonic),
+            replication: Replication(
+                settings: ReplicationSettings(), own: origin, vector: VersionVector(), sequence: 0, members: 2))
+        let shared = SharedLedger(
+            sequencer: Sequencer(start: SequencerStart(origin: origin)), loops: 1, clock: { now.wall },
+            queues: UnreadQueues())
+        let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+        let driver = ControlDriver(
+            loop: group.next(), plane: plane, ledger: PeerLedger(shared: shared) { _ in }, clock: { now },
+            logger: Logger(label: "test"))
+        let (host, gate) = (RecordingHost(bus: link.bus), LinkGate())
+        driver.start(host)
+        driver.post(.opened(Self.peer.node, boot: Self.peer.boot, version: LaneFrame.formatVersion))
+        try await driver.inspect { _, _ in }
+        let isBlocked = LinkRecorder<Bool>()
+        group.next().execute {
+            isBlocked.receive([true])
+            gate.pass()
+        }
+        let outcome = Result {
+            _ = try isBlocked.await("the loop is blocked") { $0.first }
+            try body(driver, host, gate)
+        }
+        gate.open()
+        await driver.end()
+        try await group.shutdownGracefully()
+        try outcome.get()
+    }
+
+    /// A frame with a message for an event loop. The message consists of the frame's number.
+    private func frame(_ number: UInt8, size: Int = 1) -> ControlPlane.Input {
+        let message = LaneItem.peerMessage(loop: 0, [UInt8](repeating: number, count: size))
+        let frame = LaneFrame(sequence: UInt64(number), received: 0, durable: 0, credit: 1 << 20, items: [message])
+        return .frame(frame.encode(), from: Self.peer.node, boot: Self.peer.boot)
+    }
+
+    @Test("processes small frames without its loop, and still wakes the loop for later inputs")
+    func direct() async throws {
+        try await withBlockedLoop { driver, host, gate in
+            driver.receive([frame(1), frame(2)])
+            driver.receive([frame(3)])
+            #expect(host.delivered.all == [1, 2, 3])
+            driver.post(frame(4))
+            gate.open()
+            _ = try host.delivered.await("the last frame is processed") { $0.count == 4 ? $0 : nil }
+        }
+    }
+
+    @Test("leaves a large frame to its loop, and lets no later frame overtake it")
+    func order() async throws {
+        try await withBlockedLoop { driver, host, gate in
+            driver.receive([frame(1, size: ControlDriver.directReceiveLimit)])
+            driver.receive([frame(2)])
+            #expect(host.delivered.all.isEmpty)
+            gate.open()
+            let delivered = try host.delivered.await("both frames are processed") { $0.count == 2 ? $0 : nil }
+            #expect(delivered == [1, 2])
+        }
+    }
+}
+
+/// Records the first byte of each message for an event loop, and ignores all other requests.
+private final class RecordingHost: ControlPlaneHost {
+    let bus: NanomsgBus
+    let delivered = LinkRecorder<UInt8>()
+
+    init(bus: NanomsgBus) { self.bus = bus }
+
+    func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) { delivered.receive([bytes[0]]) }
+    func removeMembers(_ nodes: Set<NodeID>) {}
+    func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void) {}
+    func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void) {}
+    func restore(_ records: [Record]) {}
+    func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {}
+    func reportReplicated(through sequence: UInt64) {}
+    func reportPresence(_ events: [PresenceEvent]) {}
+    func reportPeers(_ peers: LivingPeers) {}
+    func reportLowestWireVersion(_ version: UInt8) {}
+    func reportConflict() {}
+    func reportRemoval() {}
+}
+
+private struct UnreadQueues: RecordQueues {
+    let trouble: String? = nil
+
+    func enqueue(_ batch: [Sequenced]) {}
+
+    func wakeReaders(defersLog: Bool) {}
+}
