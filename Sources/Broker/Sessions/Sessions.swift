@@ -10,7 +10,7 @@ package struct SessionIndex: Hashable, Comparable {
 /// The sessions of one event loop. They can be found by connection or by user. Each has its own request rate limit.
 package struct Sessions {
     /// The sessions, indexed by connection index.
-    private var storage: [Session?] = []
+    private var storage = PagedArray<Session?>()
     /// The sessions of each user who is logged in.
     private var ofUsers: [String: SmallDictionary<ConnectionID, Void>] = [:]
     /// A counter that increases whenever the set of connected users changes.
@@ -35,6 +35,7 @@ package struct Sessions {
     }
 
     /// The session of a connection; nil if the connection is not open.
+    @inline(__always)
     package func index(of connection: ConnectionID) -> SessionIndex? {
         let sessionIndex = Int(connection.index)
         guard sessionIndex < storage.count, storage[sessionIndex]?.connection == connection,
@@ -45,7 +46,7 @@ package struct Sessions {
 
     /// A session that is open, or that has closed but still has feeds.
     package subscript(session: SessionIndex) -> Session {
-        _read { yield storage[Int(session.rawValue)]! }
+        @inline(__always) _read { yield storage[Int(session.rawValue)]! }
         _modify { yield &storage[Int(session.rawValue)]! }
     }
 
@@ -72,11 +73,7 @@ package struct Sessions {
     package mutating func insert(_ session: consuming Session) -> SessionIndex {
         let index = SessionIndex(rawValue: session.connection.index)
         let sessionIndex = Int(index.rawValue)
-        while storage.count <= sessionIndex {
-            // Grow by a third instead of doubling. With many clients, unused memory costs more than the extra copies.
-            if storage.count == storage.capacity { storage.reserveCapacity(storage.count + storage.count / 3 + 64) }
-            storage.append(nil)
-        }
+        while storage.count <= sessionIndex { storage.append(nil) }
         precondition(
             storage[sessionIndex]?.connection == nil,
             "a connection's index is used again only after its predecessor was closed")

@@ -22,6 +22,14 @@ struct SessionsTests {
         #expect(sessions.index(of: ConnectionID(index: 3, generation: 2)) == first)
     }
 
+    @Test("keep their state while the table grows by several pages")
+    func growth() {
+        var sessions = Sessions()
+        let indexes = (0..<1_500).map { sessions.insert(session($0)) }
+        #expect(sessions.indexes == indexes && sessions.count == 1_500)
+        #expect(sessions.index(of: .number(1_499)) == indexes.last && sessions.index(of: .number(1_500)) == nil)
+    }
+
     @Test("are found by their users, also after these have changed")
     func users() {
         var sessions = Sessions()
