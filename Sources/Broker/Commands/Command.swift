@@ -90,20 +90,6 @@ package enum Command: Sendable {
         /// The queue group to join. Requires an exact topic name, and cannot be combined with `since` or conditions.
         package var group: GroupOptions?
         package var channel = ChannelOptions()
-
-        package init(
-            filters: [TopicFilter], conditions: [Condition] = [], since: Since? = nil,
-            presence: PresenceOptions = .none,
-            responds: Bool = false, snapshot: Bool? = nil, group: GroupOptions? = nil
-        ) {
-            self.filters = filters
-            self.conditions = conditions
-            self.since = since
-            self.presence = presence
-            self.responds = responds
-            self.snapshot = snapshot
-            self.group = group
-        }
     }
 
     /// The queue group that a subscriber wants to join. Each message goes to one member of the group.
@@ -285,4 +271,17 @@ package enum Acknowledgement: String, Sendable {
     case stored
     /// The message is synced to the disks of a majority of the replicas.
     case replicated
+}
+
+extension Command.Subscribe {
+    package init(
+        filters: [TopicFilter], conditions: [Command.Condition] = [], since: Command.Since? = nil,
+        presence: Command.PresenceOptions = .none, responds: Bool = false, snapshot: Bool? = nil,
+        group: Command.GroupOptions? = nil
+    ) {
+        // Assigning the properties one by one would make the compiler copy the whole value.
+        self.init(
+            filters: filters, conditions: conditions, since: since, presence: presence, responds: responds,
+            snapshot: snapshot, group: group, channel: ChannelOptions())
+    }
 }

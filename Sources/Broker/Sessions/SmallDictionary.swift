@@ -27,10 +27,17 @@ struct SmallDictionary<Key: Hashable, Value> {
         Array(((firstKey.map { [$0] } ?? []) + others.keys.prefix(limit)).prefix(limit))
     }
 
+    @inline(__always)
     func contains(_ key: Key) -> Bool { isFirst(key) || others.index(forKey: key) != nil }
 
+    /// Like ``contains(_:)``. It is `mutating` only because the compiler would otherwise copy the first entry.
+    mutating func containsWithoutCopying(_ key: Key) -> Bool { contains(key) }
+
+    /// Like the subscript. It is `mutating` only because the compiler would otherwise copy the whole session.
+    mutating func valueWithoutCopying(forKey key: Key) -> Value? { self[key] }
+
     subscript(key: Key) -> Value? {
-        get {
+        @inline(__always) get {
             if isFirst(key) { return firstValue }
             return others.isEmpty ? nil : others[key]
         }
@@ -48,6 +55,7 @@ struct SmallDictionary<Key: Hashable, Value> {
     // These two use patterns, because `==` would copy the optional key.
     private var hasFirst: Bool { if case .some = firstKey { true } else { false } }
 
+    @inline(__always)
     private func isFirst(_ key: Key) -> Bool { if let firstKey { firstKey == key } else { false } }
 
     /// Whether the value for `key` is stored in `firstValue`, or would be stored there.

@@ -296,7 +296,9 @@ package final class Feeds {
 
     /// A session's cursor in a topic. It points just before the next message that the session will receive.
     func currentCursor(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
-        guard context.sessions[sessionIndex].feeds.contains(topic) else { return context.topics[topic].heads }
+        guard context.sessions[sessionIndex].feeds.containsWithoutCopying(topic) else {
+            return context.topics[topic].heads
+        }
         switch context.sessions[sessionIndex].feeds[existing: topic].stage {
         case .listed: return context.topics[topic].heads
         case .reading(let reading): return reading.cursor
@@ -356,7 +358,8 @@ package final class Feeds {
     ///
     /// - Parameter wildcards: the session's wildcards that match the topic, if the caller knows them already.
     func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName, wildcards: [TopicFilter]? = nil) -> [Selector]? {
-        let named = context.sessions[sessionIndex].subscriptions[TopicFilter(topic)]?.selector
+        let subscription = context.sessions[sessionIndex].subscriptions.valueWithoutCopying(forKey: TopicFilter(topic))
+        let named = subscription?.selector
         if named?.isUnconditional == true { return nil }
         var selectors = named.map { [$0] } ?? []
         let filters = wildcards ?? context.sessions[sessionIndex].wildcards.matching(topic)

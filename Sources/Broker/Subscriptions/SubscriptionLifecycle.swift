@@ -76,7 +76,7 @@ final class SubscriptionLifecycle {
         if let page {
             feeds.followTopic(from: page, task, sessionIndex, topic, &turn)
             catchUp.continueReading(from: page, sessionIndex, topic, &turn)
-        } else if context.sessions[sessionIndex].feeds.contains(topic) {
+        } else if context.sessions[sessionIndex].feeds.containsWithoutCopying(topic) {
             refresh(sessionIndex, topic, &turn)
         } else {
             feeds.follow(sessionIndex, topic, from: context.topics[topic].heads, &turn)
@@ -130,7 +130,7 @@ final class SubscriptionLifecycle {
 
     /// Registers a subscription. Returns the presence options of the subscription that it replaces.
     func register(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Command.PresenceOptions {
-        let isReplacing = context.sessions[sessionIndex].subscriptions.contains(task.filter)
+        let isReplacing = context.sessions[sessionIndex].subscriptions.containsWithoutCopying(task.filter)
         let old = isReplacing ? context.sessions[sessionIndex].subscriptions[existing: task.filter].occupancy : []
         presence.changeOccupancy(
             task.filter, of: task.connection, at: context.sessions[sessionIndex].address, from: old,

@@ -101,7 +101,7 @@ package struct Topics {
 
     mutating func addFollower(_ session: SessionIndex, of topic: TopicIndex) {
         self[topic].addFollower(session)
-        followed.insert(topic)
+        if self[topic].followerCount == 1 { followed.insert(topic) }
     }
 
     mutating func removeFollower(_ session: SessionIndex, of topic: TopicIndex) {
