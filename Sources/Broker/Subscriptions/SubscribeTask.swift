@@ -1,7 +1,7 @@
 import Model
 
 /// A subscription that is being set up. A subscribe command creates one task for each of its filters.
-package struct SubscribeTask {
+package struct SubscribeTask: GroupJoining {
     package typealias ID = UInt64
 
     let connection: ConnectionID
@@ -38,9 +38,6 @@ package struct SubscribeTask {
     var isFindingStarts = false
     /// The start positions that were found.
     var resolved: [TopicName: (generation: UInt32, page: TopicPage)] = [:]
-
-    /// Whether the subscriber joins a queue group. Unlike `group != nil`, this does not copy the options.
-    var joinsGroup: Bool { if case .some = group { true } else { false } }
 
     /// Whether the subscription can start before its topic exists. This is never the case for responders and group
     /// members.
@@ -80,7 +77,15 @@ package struct SubscribeTask {
     }
 }
 
-extension Command.Subscribe {
-    /// See ``SubscribeTask/joinsGroup``.
+/// A request to subscribe, which may name a queue group.
+protocol GroupJoining {
+    var group: Command.GroupOptions? { get }
+}
+
+extension Command.Subscribe: GroupJoining {}
+
+extension GroupJoining {
+    /// Whether the subscriber joins a queue group. Unlike `group != nil`, this does not copy the options.
+    @inline(__always)
     var joinsGroup: Bool { if case .some = group { true } else { false } }
 }
