@@ -102,9 +102,17 @@ package protocol Ledger: AnyObject {
     /// To add a subscriber, the caller first delivers `batch` to the existing subscribers. The new subscriber then
     /// receives exactly the messages after `heads`.
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced])
+
+    /// Does the same for a single topic, without the cost of the arrays.
+    func heads(ofTopic name: TopicName) -> (heads: Cursor, sequence: UInt64, batch: [Sequenced])
 }
 
 extension Ledger {
+    package func heads(ofTopic name: TopicName) -> (heads: Cursor, sequence: UInt64, batch: [Sequenced]) {
+        let moment = heads(of: [name])
+        return (moment.heads[0], moment.sequence, moment.batch)
+    }
+
     /// By default, a ledger has no cluster, so this node is the only member.
     package var memberCount: Int { 1 }
 

@@ -206,19 +206,31 @@ final class Deliverer: RecordDeliverer {
     func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
         guard !isBehind else { return }
         let moment = context.ledger.heads(of: names)
-        startDelivery(of: moment.batch, &turn)
+        guard deliverMailbox(moment.batch, through: moment.sequence, &turn) else { return }
+        for (name, heads) in zip(names, moment.heads) { raiseHeads(heads, of: name) }
+    }
+
+    /// Does the same for a single topic.
+    func deliverThroughHeads(ofTopic name: TopicName, _ turn: inout Turn) {
         guard !isBehind else { return }
-        context.topics.deliveredThrough = max(context.topics.deliveredThrough, moment.sequence)
-        for (name, heads) in zip(names, moment.heads) {
-            if let topic = context.topics.indexWithoutCopying(of: name) { raiseHeads(heads, topic) }
-        }
+        let moment = context.ledger.heads(ofTopic: name)
+        if deliverMailbox(moment.batch, through: moment.sequence, &turn) { raiseHeads(moment.heads, of: name) }
+    }
+
+    /// Delivers the records that were in the mailbox when the log ended at `sequence`. Returns false if some remain.
+    private func deliverMailbox(_ batch: [Sequenced], through sequence: UInt64, _ turn: inout Turn) -> Bool {
+        startDelivery(of: batch, &turn)
+        guard !isBehind else { return false }
+        context.topics.deliveredThrough = max(context.topics.deliveredThrough, sequence)
+        return true
     }
 
     /// Marks a topic's messages as delivered, up to the offsets in `heads`.
     ///
     /// This is needed for in-memory topics. Other nodes start to forward such a topic's messages only when this node
     /// asks for them. Earlier messages never arrive, so this node must not wait for them.
-    private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
+    private func raiseHeads(_ heads: Cursor, of name: TopicName) {
+        guard let topic = context.topics.indexWithoutCopying(of: name) else { return }
         let generation = context.topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
             context.topics[topic].delivered.advance(partition, to: offset)

@@ -222,7 +222,7 @@ final class SubscriptionHandler {
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
-        deliverer.deliverThroughHeads(of: [name], &turn)
+        deliverer.deliverThroughHeads(ofTopic: name, &turn)
         guard let topic = context.topics.indexWithoutCopying(of: name),
             subscriptionLifecycle.activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) == nil
         else { return false }
@@ -240,7 +240,7 @@ final class SubscriptionHandler {
             return
         }
         context.subscriptions[existingTask: id].isGroupRecorded = true
-        deliverer.deliverThroughHeads(of: [name], &turn)
+        deliverer.deliverThroughHeads(ofTopic: name, &turn)
         guard context.subscriptions[task: id] != nil else { return }
         guard let topic = context.topics.index(of: name) else {
             return subscriptionLifecycle.abandon(id, .topicUnknown(name), &turn)

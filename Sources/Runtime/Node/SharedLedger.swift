@@ -188,13 +188,14 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    func drainMailboxWithHeads(_ loop: Int, of topics: [TopicName]) -> (
-        heads: [Cursor], sequence: UInt64, batch: [Sequenced]
+    /// Empties a loop's mailbox, and calls `heads` under the same lock.
+    func drainMailbox<Heads: Sendable>(_ loop: Int, reading heads: (inout Sequencer) -> Heads) -> (
+        heads: Heads, sequence: UInt64, batch: [Sequenced]
     ) {
         state.withLock { state in
             let batch = state.mailboxes.drain(loop)
             noteSize(of: state.mailboxes)
-            return (topics.map { state.sequencer.heads(of: $0) }, state.sequencer.sequence, batch)
+            return (heads(&state.sequencer), state.sequencer.sequence, batch)
         }
     }
 
@@ -323,7 +324,11 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
-        shared.drainMailboxWithHeads(loop, of: topics)
+        shared.drainMailbox(loop) { sequencer in topics.map { sequencer.heads(of: $0) } }
+    }
+
+    package func heads(ofTopic name: TopicName) -> (heads: Cursor, sequence: UInt64, batch: [Sequenced]) {
+        shared.drainMailbox(loop) { $0.heads(of: name) }
     }
 
     private func write(
