@@ -87,7 +87,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         let connection = loop.open(
             { connection in
                 self.connection = connection
-                if opening.greeting.readableBytes > 0 { self.enqueue(WireBytes(opening.greeting), frames: 0) }
+                self.enqueue(greeting: opening.greeting)
                 return .client(self)
             }, principal: opening.principal, rate: dialect.requestsPerSecond, speaking: dialect.name)
         if let refusal = opening.refusal {
@@ -100,6 +100,16 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         isOutputHeld = true
         submitDialectRequests(requests.map { (connection, $0) })
     }
+
+    private func enqueue(greeting: [UInt8]) {
+        guard !greeting.isEmpty else { return }
+        var buffer = ByteBufferAllocator().buffer(capacity: Self.firstBufferBytes)
+        buffer.writeBytes(greeting)
+        enqueue(WireBytes(buffer), frames: 0)
+    }
+
+    /// Enough room for the upgrade response and a usual welcome message, which are sent together.
+    private static let firstBufferBytes = 512
 
     /// Sends the output that was held back while the broker handled the connection's initial requests. Call this method
     /// when the broker has answered them, or when the connection ends. ``DuplexConnection`` calls it at the first
@@ -345,7 +355,7 @@ final class ClientOpening {
     /// Nil if the client has not authenticated yet.
     let principal: Principal?
     /// Bytes to send before everything else: the response to the upgrade.
-    let greeting: ByteBuffer
+    let greeting: [UInt8]
     /// If set, the node sends the client this refusal and then closes the connection.
     let refusal: Refusal?
     /// Whether the channel uses TLS. Bytes must then go through the channel and not directly to the socket.
@@ -353,7 +363,7 @@ final class ClientOpening {
     let address: NetworkAddress?
 
     init(
-        principal: Principal?, greeting: ByteBuffer = ByteBuffer(), refusal: Refusal? = nil, isSecure: Bool,
+        principal: Principal?, greeting: [UInt8] = [], refusal: Refusal? = nil, isSecure: Bool,
         address: NetworkAddress? = nil
     ) {
         self.principal = principal

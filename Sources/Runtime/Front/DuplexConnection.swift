@@ -452,8 +452,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if case .tokenExpiring = notice { renewLogin() }
         if notice.hasLargeMessage, let parts = dialect.parts(of: notice) { return write(parts) }
         guard let translator else { return performUnrequested(dialect.steps(for: notice, on: nil)) }
-        if let text = translator.encode(notice) { write(frame(.text, text)) }
+        if let text = translator.encode(notice) { writeNotice(text) }
     }
+
+    /// Frames the text of a notice, and writes it.
+    func writeNotice(_ text: [UInt8]) { write(frame(.text, text)) }
 
     /// Sends the client a notice for one of its additional sessions (``BranchID``). Does nothing if that session has
     /// ended.

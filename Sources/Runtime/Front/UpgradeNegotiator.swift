@@ -195,7 +195,7 @@ struct UpgradeNegotiator {
         telling refusal: Refusal? = nil
     ) -> Decision {
         let opening = ClientOpening(
-            principal: principal, greeting: ByteBuffer(bytes: acceptance.response), refusal: refusal,
+            principal: principal, greeting: acceptance.response, refusal: refusal,
             isSecure: isSecure, address: clientAddress(head))
         return .accept { [loop, deflate = acceptance.deflate, isConsole = head.isFromConsole] in
             loop.counters[.upgraded] += 1

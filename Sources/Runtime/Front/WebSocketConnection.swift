@@ -213,6 +213,13 @@ final class WebSocketConnection: DuplexConnection {
         if isCongested { countUnread(count) }
     }
 
+    override func writeNotice(_ text: [UInt8]) {
+        guard !loop.encoder.compresses(text, window: window), canExtendLastBuffer(by: text.count + 4) else {
+            return super.writeNotice(text)
+        }
+        _ = extendLastBuffer { $0.writeFrame(.text, text) }
+    }
+
     override func frame(_ parts: EventParts, around body: SharedBody) -> [WireBytes] {
         body.frame(parts.body.opcode, head: parts.head, tail: parts.tail)
     }
