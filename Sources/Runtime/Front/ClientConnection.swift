@@ -29,7 +29,9 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     let dialect: any Dialect
     /// The client's address, if known.
     let address: NetworkAddress?
-    var outbound = Outbound(descriptor: nil)
+    /// Swift's exclusivity checks are off, because each write would need several. No access spans a call that can
+    /// reach the connection.
+    @exclusivity(unchecked) var outbound = Outbound(descriptor: nil)
     /// Output that did not fit into the main queue, `outbound`, because the client is slow. This backlog is sent after
     /// everything in `outbound`. The connection counts as congested until the backlog is empty.
     var backlog: Backlog?

@@ -35,7 +35,8 @@ package final class FrontLoop {
     /// Swift's exclusivity checks are off because every delivery accesses this property. That is safe: accesses never
     /// overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
-    var flushQueue = FlushQueue()
+    /// Swift's exclusivity checks are off. The queue calls no other code, so accesses never overlap.
+    @exclusivity(unchecked) var flushQueue = FlushQueue()
     let directSender: DirectSender
     let sessionlessChannels = SessionlessChannels()
     let headTimeouts: HeadTimeouts

@@ -8,7 +8,10 @@ final class DirectSender {
     private static var noDirectSend: CInt { -1 }
 
     /// The socket of each connection, by connection index.
-    private var descriptors: ContiguousArray<CInt> = []
+    ///
+    /// Swift's exclusivity checks are off, because each write would need several. No access spans a call that can
+    /// reach the sender.
+    @exclusivity(unchecked) private var descriptors: ContiguousArray<CInt> = []
     /// The io_uring that sends the same bytes to many sockets with one system call. Nil if io_uring is unavailable,
     /// disabled, or no faster than separate calls.
     private let ring: SendRing?
