@@ -18,6 +18,19 @@ struct LiveReadingTests {
         return subscribe.since
     }
 
+    @Test("null as a missing option of a subscription")
+    func nullOptions() {
+        let options = ["filters", "since", "presence", "respond", "snapshot", "group", "ack", "ackTimeout"]
+        let nulls = options.map { #""\#($0)":null"# }.joined(separator: ",")
+        guard case .subscribe(let subscribe) = command("subscribe", #"{"topicName":"a",\#(nulls)}"#) else {
+            Issue.record("no subscribe")
+            return
+        }
+        #expect(subscribe.conditions.isEmpty && !subscribe.responds)
+        #expect(subscribe.presence == .none)
+        #expect(subscribe.snapshot == nil && subscribe.group == nil)
+    }
+
     @Test("cursors up to the maximum number of partitions")
     func largeCursors() {
         for (count, isAccepted) in [(Cursor.maximumPartitions, true), (Cursor.maximumPartitions + 1, false)] {

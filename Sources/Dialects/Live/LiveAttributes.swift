@@ -26,8 +26,11 @@ struct LiveAttributes {
         return string
     }
 
-    func bool(_ name: StaticString) throws(Refusal) -> Bool {
-        guard let value = try value(name) else { return false }
+    func bool(_ name: StaticString) throws(Refusal) -> Bool { try bool(try value(name), named: name) ?? false }
+
+    /// Returns `value` as a Boolean, or `nil` if it is missing or `null`. `name` is used in the error message.
+    func bool(_ value: JSONView?, named name: StaticString) throws(Refusal) -> Bool? {
+        guard let value, !value.isNull else { return nil }
         guard let bool = value.bool else { throw wrong(name, value, "true or false") }
         return bool
     }
@@ -119,6 +122,12 @@ struct LiveAttributes {
     /// Returns all topics and wildcards that the message names. Throws if there are more than ``filterLimit``.
     func filters() throws(Refusal) -> [TopicFilter] {
         try topicTexts(upTo: Self.filterLimit).map(Self.filter)
+    }
+
+    /// Like ``filters()``, but takes the values of `topicName`, `topic` and `name`, already looked up.
+    func filters(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) throws(Refusal) -> [TopicFilter] {
+        if let text = Self.singleTopic(topicName, topic, name) { return [try Self.filter(text)] }
+        return try topicTexts([topicName, topic, name], upTo: Self.filterLimit).map(Self.filter)
     }
 
     /// The maximum number of topics in one message, except in `subscribe` and `unsubscribe`.

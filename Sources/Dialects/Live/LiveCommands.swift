@@ -71,29 +71,33 @@ package enum LiveCommands {
         }
     }
 
-    /// All attributes that `subscribe` reads, except the topic. An attribute that is missing here would be ignored.
-    private static let subscribeOptions: [StaticString] = [
-        "filters", "since", "presence", "respond", "snapshot", "group", "ack", "ackTimeout",
+    private static let subscribeKeys: [StaticString] = [
+        "topicName", "topic", "name", "filters", "since", "presence", "respond", "snapshot", "group", "ack",
+        "ackTimeout",
     ]
 
     private static func subscribe(_ attributes: LiveAttributes) throws(Refusal) -> Command {
-        let filters = try attributes.filters()
-        // Most requests have no options. One pass over the attributes shows that, and saves a pass for each option.
-        if let options = try? attributes.view.fields(subscribeOptions), !options.hasValue(from: 0) {
-            return .subscribe(Command.Subscribe(filters: filters))
-        }
-        return .subscribe(
-            Command.Subscribe(
-                filters: filters, conditions: try conditions(attributes),
-                since: try LiveCursors.since(attributes),
-                presence: try attributes.bool("presence") ? .member : .none,
-                responds: try attributes.bool("respond"),
-                snapshot: try attributes.value("snapshot") == nil ? nil : try attributes.bool("snapshot"),
-                group: try LiveGroups.membership(attributes)))
+        let fields = try attributes.view.requestFields(subscribeKeys)
+        var subscribe = Command.Subscribe(filters: try attributes.filters(fields[0], fields[1], fields[2]))
+        if fields.hasValue(from: 3) { try applyOptions(fields, of: attributes, to: &subscribe) }
+        return .subscribe(subscribe)
     }
 
-    static func conditions(_ attributes: LiveAttributes) throws(Refusal) -> [Command.Condition] {
-        guard let filters = try attributes.value("filters") else { return [] }
+    private static func applyOptions(
+        _ fields: JSONFields, of attributes: LiveAttributes, to subscribe: inout Command.Subscribe
+    ) throws(Refusal) {
+        subscribe.conditions = try conditions(fields[3], of: attributes)
+        if let since = fields[4], !since.isNull { subscribe.since = try LiveCursors.since(since) }
+        if try attributes.bool(fields[5], named: "presence") == true { subscribe.presence = .member }
+        subscribe.responds = try attributes.bool(fields[6], named: "respond") ?? false
+        subscribe.snapshot = try attributes.bool(fields[7], named: "snapshot")
+        subscribe.group = try LiveGroups.membership(
+            group: fields[8], ack: fields[9], ackTimeout: fields[10], of: attributes)
+    }
+
+    /// Parses the value of the attribute `filters`.
+    static func conditions(_ filters: JSONView?, of attributes: LiveAttributes) throws(Refusal) -> [Command.Condition] {
+        guard let filters, !filters.isNull else { return [] }
         guard filters.kind == .object else {
             throw attributes.wrong(
                 "filters", filters, "an object like {\"EventType\": \"update\", \"colour\": \"red\"}")

@@ -5,10 +5,12 @@ import Model
 /// Reads and writes the messages of queue groups.
 enum LiveGroups {
     /// Parses `group`, `ack` and `ackTimeout` of a subscription. Returns `nil` if there is no group.
-    static func membership(_ attributes: LiveAttributes) throws(Refusal) -> Command.GroupOptions? {
-        let acknowledges = try attributes.bool("ack")
-        let timeout = try attributes.integer("ackTimeout", in: 100...600_000)
-        guard let name = try attributes.string("group") else {
+    static func membership(
+        group: JSONView?, ack: JSONView?, ackTimeout: JSONView?, of attributes: LiveAttributes
+    ) throws(Refusal) -> Command.GroupOptions? {
+        let acknowledges = try attributes.bool(ack, named: "ack") ?? false
+        let timeout = try attributes.integer(ackTimeout, named: "ackTimeout", in: 100...600_000)
+        guard let name = try attributes.string(group, named: "group") else {
             guard !acknowledges, timeout == nil else {
                 throw .invalidMessage("\"ack\" and \"ackTimeout\" need a \"group\"")
             }

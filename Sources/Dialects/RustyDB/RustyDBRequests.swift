@@ -17,7 +17,8 @@ enum RustyDBRequests {
     static func subscribe(_ payload: JSONView) throws(Refusal) -> Command.Subscribe {
         let attributes = LiveAttributes(view: payload)
         return Command.Subscribe(
-            filters: try topics(payload), conditions: try LiveCommands.conditions(attributes),
+            filters: try topics(payload),
+            conditions: try LiveCommands.conditions(attributes.value("filters"), of: attributes),
             since: try LiveCursors.since(attributes))
     }
 
