@@ -124,7 +124,7 @@ enum LiveNotices {
     private static func user(_ principal: Principal, to writer: inout JSONWriter) {
         writer.key("user")
         writer.string(principal.user)
-        writer.key("groups")
+        writer.verbatim(#","groups":"#)
         writer.beginArray()
         for group in principal.groups { writer.string(group) }
         writer.endArray()

@@ -108,9 +108,9 @@ enum LiveReplies {
         _ filter: TopicFilter, _ cursors: [(topic: TopicName, cursor: Cursor)], _ recovered: Bool, _ missed: UInt64,
         to writer: inout JSONWriter
     ) {
-        writer.key("topic")
+        writer.verbatim(#""topic":"#)
         writer.string(filter.text)
-        writer.key("cursor")
+        writer.verbatim(#","cursor":"#)
         if filter.exact != nil {
             LiveCursors.write(cursors.first?.cursor ?? Cursor(), to: &writer)
         } else {
@@ -121,9 +121,9 @@ enum LiveReplies {
             }
             writer.endObject()
         }
-        writer.key("recovered")
+        writer.verbatim(#","recovered":"#)
         writer.bool(recovered)
-        writer.key("missed")
+        writer.verbatim(#","missed":"#)
         writer.unsigned(missed)
     }
 

@@ -71,7 +71,9 @@ package struct Cursor: Equatable, Sendable {
     package var sorted: [(partition: Partition, offset: UInt64)] {
         var entries = offsets
         for partition in completePartitions { entries[partition] = Self.completeOffset }
-        return entries.map { ($0.key, $0.value) }.sorted { $0.partition < $1.partition }
+        var list: [(partition: Partition, offset: UInt64)] = entries.map { ($0.key, $0.value) }
+        if list.count > 1 { list.sort { $0.partition < $1.partition } }
+        return list
     }
 }
 
