@@ -5,17 +5,39 @@ import Model
 package struct ConversationContext: Sendable {
     /// Information about the node, shared by all its connections.
     package let node: Node
-    /// Returns the current time, for protocols that put a timestamp into every message.
-    package let clock: @Sendable () -> WallTime
     /// The WebSocket subprotocol chosen in the handshake; `nil` for none.
     package var subprotocol: String?
-    package var pusher = PusherApps.none
-    /// The limits of one GraphQL request.
-    package var graphQL = GraphQLLimits()
-    package var centrifugo: (any CentrifugoAuthority)?
     /// Whether the web page that sent the request may use the node without a token. This depends on the `Origin`
     /// header. Always true for clients that are not browsers.
     package var isOriginAllowed = true
+    private var shared: Boxed<Shared>
+
+    /// What is the same for all connections. It is boxed, because every new connection copies the context.
+    private struct Shared: Sendable {
+        let clock: @Sendable () -> WallTime
+        var pusher = PusherApps.none
+        var graphQL = GraphQLLimits()
+        var centrifugo: (any CentrifugoAuthority)?
+    }
+
+    /// Returns the current time, for protocols that put a timestamp into every message.
+    package var clock: @Sendable () -> WallTime { shared.value.clock }
+
+    package var pusher: PusherApps {
+        get { shared.value.pusher }
+        set { shared.value.pusher = newValue }
+    }
+
+    /// The limits of one GraphQL request.
+    package var graphQL: GraphQLLimits {
+        get { shared.value.graphQL }
+        set { shared.value.graphQL = newValue }
+    }
+
+    package var centrifugo: (any CentrifugoAuthority)? {
+        get { shared.value.centrifugo }
+        set { shared.value.centrifugo = newValue }
+    }
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
     package init(
@@ -23,7 +45,7 @@ package struct ConversationContext: Sendable {
         clock: @escaping @Sendable () -> WallTime
     ) {
         self.node = Node(name: node, cluster: cluster, limits: limits, mqtt: mqtt, started: clock())
-        self.clock = clock
+        shared = Boxed(Shared(clock: clock))
     }
 
     /// The node that serves the connection.
@@ -150,6 +172,7 @@ package enum DialectTable {
 
     /// Returns the value of a query parameter without percent-decoding it, or `nil` if it is missing.
     static func parameter(_ name: String, of query: String) -> Substring? {
+        guard !query.isEmpty else { return nil }
         for pair in query.split(separator: "&") {
             let parts = pair.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             if parts[0] == name { return parts.count == 2 ? parts[1] : "" }
