@@ -33,6 +33,15 @@ struct RequestHeadTests {
         #expect(head.asksForWebSocket)
     }
 
+    @Test("compares every byte of a long header name, ignoring case")
+    func longNames() throws {
+        let (head, _) = try #require(try head("GET / HTTP/1.1\r\nSec-WebSocket-Version: 13\r\n\r\n"))
+        #expect(head.fields["Sec-WebSocket-Version"] == "13")
+        #expect(head.fields["Sec-WebSocket-version"] == "13")
+        #expect(head.fields["Sec-WebSockeX-Version"] == nil)
+        #expect(head.fields["Sec-WebSocket-VersioX"] == nil)
+    }
+
     @Test("limits runs of non-ASCII bytes in the decoded target", arguments: [("/", 256), ("/?q=", 1_024)])
     func escapes(prefix: String, limit: Int) throws {
         let marks = String(repeating: "%CC%81", count: limit / 2)

@@ -176,7 +176,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     package init(_ text: String) throws(TopicNameError) {
         if let error = TopicNameError.first(in: text, allowing: "+#") { throw error }
-        let isPlain = !text.utf8.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }
+        var text = text
+        let isPlain = text.withUTF8 { bytes in !bytes.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } }
         let levels = isPlain ? [] : text.topicLevels
         var hasWildcard = false
         for (index, level) in levels.enumerated()

@@ -96,7 +96,16 @@ package struct HeaderFields: Equatable, Sendable {
         guard range.count == word.utf8CodeUnitCount else { return false }
         let letters = word.utf8Start
         return head.withUnsafeBufferPointer { head in
-            for offset in 0..<range.count {
+            // Most clients use the usual spelling, so first skip equal bytes, eight at a time.
+            let (sent, usual) = (UnsafeRawBufferPointer(head), UnsafeRawPointer(letters))
+            var start = 0
+            while start &+ 8 <= range.count,
+                sent.loadUnaligned(fromByteOffset: range.lowerBound &+ start, as: UInt64.self)
+                    == usual.loadUnaligned(fromByteOffset: start, as: UInt64.self)
+            {
+                start &+= 8
+            }
+            for offset in start..<range.count {
                 let (found, wanted) = (head[range.lowerBound &+ offset], letters[offset])
                 guard found == wanted || lowercased(found) == lowercased(wanted) else { return false }
             }

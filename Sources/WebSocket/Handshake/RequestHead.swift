@@ -118,7 +118,9 @@ package final class RequestHead: Equatable, Sendable {
 
     /// The percent-decoded path; `nil` if it is malformed or not UTF-8.
     package var decodedPath: String? {
-        path.utf8.contains(UInt8(ascii: "%")) ? percentDecoded(path.utf8, plusIsSpace: false) : path
+        var path = path
+        let hasEscapes = path.withUTF8 { $0.contains(UInt8(ascii: "%")) }
+        return hasEscapes ? percentDecoded(path.utf8, plusIsSpace: false) : path
     }
 
     /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. A parameter
