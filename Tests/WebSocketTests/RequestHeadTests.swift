@@ -97,6 +97,18 @@ struct RequestHeadTests {
         #expect(throws: HeadError.fieldInvalid(line: 2)) { try head("GET / HTTP/1.1\r\nHost: a\r\n\(line)\r\n\r\n") }
     }
 
+    @Test("refuses exactly the control characters, anywhere in a long value", arguments: 0..<17)
+    func longValue(position: Int) {
+        for byte in UInt8.min...UInt8.max {
+            var value = [UInt8](repeating: UInt8(ascii: "a"), count: 18)
+            value[position] = byte
+            let text = Array("GET / HTTP/1.1\r\nName: ".utf8) + value + Array("\r\n\r\n".utf8)
+            let isAccepted = text.withUnsafeBytes { (try? RequestHead.parse($0)) != nil }
+            let isAllowed = byte == 0x09 || (byte >= 0x20 && byte != 0x7F)
+            #expect(isAccepted == isAllowed, "byte \(byte)")
+        }
+    }
+
     @Test("is accepted at its size limit, and refused above it")
     func limit() throws {
         let count = text.utf8.count

@@ -66,6 +66,22 @@ struct HeadLines {
         return false
     }
 
+    /// Returns the offset of the first byte at or after `start` that is not allowed in a header's value.
+    private static func endOfContent(from start: Int, in bytes: UnsafeRawBufferPointer) -> Int {
+        let ones: UInt64 = 0x0101_0101_0101_0101
+        var end = start
+        // Browsers send long values, so skip eight bytes at a time. Subtracting 0x20 sets the high bit of a control
+        // character, and adding 1 sets that of DEL. Non-ASCII bytes end this loop too.
+        while end + 8 <= bytes.count {
+            let word = bytes.loadUnaligned(fromByteOffset: end, as: UInt64.self)
+            let highBits: UInt64 = (word &- ones &* 0x20) | (word &+ ones)
+            guard highBits & (ones &* 0x80) == 0 else { break }
+            end += 8
+        }
+        while isFieldContent(bytes[end]) { end += 1 }
+        return end
+    }
+
     /// Parses a header line: a name, a colon and a value. There must be no space before the colon, and no control
     /// character in the value. Folded lines are refused (RFC 9112 §5.2).
     ///
@@ -76,8 +92,7 @@ struct HeadLines {
         guard colon > index, bytes[colon] == UInt8(ascii: ":") else { return nil }
         var start = colon + 1
         while isSpaceOrTab(bytes[start]) { start += 1 }
-        var lineEnd = start
-        while isFieldContent(bytes[lineEnd]) { lineEnd += 1 }
+        let lineEnd = endOfContent(from: start, in: bytes)
         guard isLineBreak(at: lineEnd, in: bytes) else { return nil }
         var end = lineEnd
         while end > start, isSpaceOrTab(bytes[end - 1]) { end -= 1 }
