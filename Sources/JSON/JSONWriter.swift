@@ -71,7 +71,8 @@ package struct JSONWriter: Sendable {
         value.withUnsafeBufferPointer { appendValue($0, after: prefix) }
     }
 
-    /// Writes a key that is only known at run time.
+    /// Writes a key that is only known at run time. A literal selects the other overload, which is faster.
+    @_disfavoredOverload
     package mutating func key(_ name: String) {
         string(name)
         bytes.append(ASCII.colon)
