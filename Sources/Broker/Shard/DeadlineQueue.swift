@@ -18,7 +18,7 @@ struct DeadlineQueue<Element: Hashable> {
     private var lastNumber: UInt64 = 0
 
     /// The earliest deadline; the distant future if there is none.
-    var next: MonotonicTime { heap.first?.time ?? .distantFuture }
+    @inline(__always) var next: MonotonicTime { heap.isEmpty ? .distantFuture : heap[0].time }
 
     /// Sets the deadline of an element. The distant future means never.
     mutating func schedule(_ element: Element, at time: MonotonicTime) {

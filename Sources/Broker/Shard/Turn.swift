@@ -104,7 +104,7 @@ struct Agenda {
     init(after lastNumber: UInt64 = 0) { self.lastNumber = lastNumber }
 
     /// The time of the next deadline; the distant future if there is none.
-    var nextDeadline: MonotonicTime { deadlines.next }
+    @inline(__always) var nextDeadline: MonotonicTime { deadlines.next }
 
     /// Returns the connection that is waiting for the read `id`; nil if there is none. Also returns nil for a read that
     /// must finish even if its client disconnects.
