@@ -58,8 +58,7 @@ final class DirectSender {
                         }
                     }
                     for index in 0..<connections.count where forms[index] == form {
-                        guard batches[awaitedBy: connections[index]] == list else { continue }
-                        batches[awaitedBy: connections[index]] = nil
+                        guard batches.endWait(of: connections[index], for: list) else { continue }
                         let descriptor = descriptors[Int(connections[index].index)]
                         guard descriptor != Self.noDirectSend else {
                             rest.append((connections[index], nil))

@@ -82,7 +82,7 @@ extension FrontLoop {
                 let result = directSender.send(bytes, to: members, of: list, in: form, batches: &batches)
                 counters[.framesSent] += result.sent * UInt64(batch.frameCount)
                 counters[.bytesSent] += result.sent * UInt64(frames.uncompressedSize)
-                rest += result.rest
+                if !result.rest.isEmpty { rest += result.rest }
             }
         }
         for (connection, outcome) in rest {

@@ -11,8 +11,8 @@ struct SharedEvent {
     let bytes: WireBytes?
     /// The encoded message without a subscription ID, cached for each encoding. Each subscriber's ID is added when its
     /// frame is built.
-    fileprivate var branchBodies: [EventEncoding: [UInt8]] = [:]
-    fileprivate var branchFrames: [BranchFrameKey: WireBytes] = [:]
+    fileprivate var branchBodies = [EventEncoding: [UInt8]]()
+    fileprivate var branchFrames = [BranchFrameKey: WireBytes]()
 }
 
 /// The key for caching encoded frames. Subscriptions with the same key get the same frame.

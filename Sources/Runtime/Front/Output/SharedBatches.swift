@@ -48,6 +48,14 @@ struct SharedBatches {
             awaited[Int(connection.index)] = newValue
         }
     }
+
+    /// If `connection` waits for the batch of `list`, ends the wait and returns true.
+    mutating func endWait(of connection: ConnectionID, for list: ListID) -> Bool {
+        let index = Int(connection.index)
+        guard index < awaited.count, awaited[index] == list else { return false }
+        awaited[index] = nil
+        return true
+    }
 }
 
 /// The frames that were written for one subscriber list since the last flush. The batch has one buffer for each
@@ -58,21 +66,29 @@ final class SharedBatch {
 
     private(set) var frameCount = 0
     private(set) var byteCount = 0
-    /// The concatenated frames for each encoding; nil if no connection uses that encoding.
-    private var bytes: [WireBytes?] = []
+    /// The concatenated frames of the first encoding. Most lists use only one, and so need no array.
+    private var first: (form: WireForm.Index, bytes: WireBytes)?
+    /// The concatenated frames for each other encoding; nil if no connection uses that encoding.
+    private var others: [WireBytes?] = []
     /// The subscribers that do not get this batch. They get each frame through their own queues instead.
     private(set) var excluded: Set<ConnectionID> = []
 
     /// All frames of the batch in one encoding.
     func bytes(in form: WireForm.Index) -> WireBytes? {
-        Int(form) < bytes.count ? bytes[Int(form)] : nil
+        if let first, first.form == form { return first.bytes }
+        return Int(form) < others.count ? others[Int(form)] : nil
     }
 
     /// Adds the frame of a message in one encoding.
     func append(_ frame: WireBytes, in form: WireForm.Index) {
-        while bytes.count <= Int(form) { bytes.append(nil) }
         byteCount += frame.count
-        if bytes[Int(form)]?.append(frame) == nil { bytes[Int(form)] = frame }
+        guard let firstForm = first?.form else { return first = (form, frame) }
+        if form == firstForm {
+            first?.bytes.append(frame)
+        } else {
+            while others.count <= Int(form) { others.append(nil) }
+            if others[Int(form)]?.append(frame) == nil { others[Int(form)] = frame }
+        }
     }
 
     /// Adds one to the batch's message count. Call it once per message, after the message has been appended in every
