@@ -204,20 +204,22 @@ final class WebSocketConnection: DuplexConnection {
     }
 
     override func writeReply(_ opcode: Opcode, _ message: [UInt8]) {
-        // The header of a short frame has at most 4 bytes (RFC 6455 §5.2).
-        guard !loop.encoder.compresses(message, window: window), canExtendLastBuffer(by: message.count + 4) else {
-            return super.writeReply(opcode, message)
-        }
-        let count = extendLastBuffer { $0.writeFrame(opcode, message) }
+        guard let count = appendToLastBuffer(opcode, message) else { return super.writeReply(opcode, message) }
         // Extending the buffer may have sent it, and so have filled the socket.
         if isCongested { countUnread(count) }
     }
 
     override func writeNotice(_ text: [UInt8]) {
-        guard !loop.encoder.compresses(text, window: window), canExtendLastBuffer(by: text.count + 4) else {
-            return super.writeNotice(text)
+        if appendToLastBuffer(.text, text) == nil { super.writeNotice(text) }
+    }
+
+    /// Appends a frame to the last queued buffer, and returns its size. Returns nil if it needs a buffer of its own.
+    private func appendToLastBuffer(_ opcode: Opcode, _ message: [UInt8]) -> Int? {
+        // The header of a short frame has at most 4 bytes (RFC 6455 §5.2).
+        guard !loop.encoder.compresses(message, window: window), canExtendLastBuffer(by: message.count + 4) else {
+            return nil
         }
-        _ = extendLastBuffer { $0.writeFrame(.text, text) }
+        return extendLastBuffer { $0.writeFrame(opcode, message) }
     }
 
     override func frame(_ parts: EventParts, around body: SharedBody) -> [WireBytes] {
