@@ -74,11 +74,14 @@ package struct JSONFields: RandomAccessCollection, Sendable {
     /// - Parameters:
     ///   - innerNames: the keys to look up in the value of `names[innerIndex]`. All of them count as missing if that
     ///     value is missing or is not an object.
-    /// - Returns: nil if the text is not a valid object, if one of the keys occurs twice, or if a key of the two objects
-    ///   has escapes. Use ``JSONView`` to parse such a text, or to get the error.
+    ///   - body: receives the fields. They are not returned, because that would copy them several times.
+    /// - Returns: whether `body` was called. It is not called if the text is not a valid object, if one of the keys
+    ///   occurs twice, or if a key of the two objects has escapes. Use ``JSONView`` to parse such a text, or to get the
+    ///   error.
     package static func parse(
-        _ text: [UInt8], _ names: [StaticString], innerNames: [StaticString], at innerIndex: Int
-    ) -> (outer: JSONFields, inner: JSONFields)? {
+        _ text: [UInt8], _ names: [StaticString], innerNames: [StaticString], at innerIndex: Int,
+        _ body: (_ outer: JSONFields, _ inner: JSONFields) -> Void
+    ) -> Bool {
         checkLimits(names, text)
         checkLimits(innerNames, text)
         var (outer, inner) = (Positions(), Positions())
@@ -88,38 +91,39 @@ package struct JSONFields: RandomAccessCollection, Sendable {
             scanner.skipSpace()
             guard scanner.isAtObject else { return false }
             do throws(JSONError) {
-                var isInnerPlain = true
-                let isPlain = try find(names, &scanner, depth: 1, into: &outer) { (scanner, index) throws(JSONError) in
+                try find(names, &scanner, depth: 1, into: &outer) { (scanner, index) throws(JSONError) in
                     guard index == innerIndex, scanner.isAtObject else { return false }
-                    isInnerPlain = try find(innerNames, &scanner, depth: 2, into: &inner) { _, _ in false }
+                    try find(innerNames, &scanner, depth: 2, into: &inner) { _, _ in false }
                     return true
                 }
-                scanner.skipSpace()
-                return isPlain && isInnerPlain && scanner.position == scanner.end
             } catch { return false }
+            scanner.skipSpace()
+            return scanner.position == scanner.end
         }
-        return isParsed ? (JSONFields(names, at: outer, in: text), JSONFields(innerNames, at: inner, in: text)) : nil
+        if isParsed { body(JSONFields(names, at: outer, in: text), JSONFields(innerNames, at: inner, in: text)) }
+        return isParsed
     }
 
-    /// Validates the object at the scanner's position, and finds `names` in it. Returns false if one of them occurs
-    /// twice, or if any key has escapes.
+    /// Validates the object at the scanner's position, and finds `names` in it. Also throws if one of them occurs twice,
+    /// or if any key has escapes.
     ///
     /// - Parameter scanValue: may validate the value of the name with the given index, and returns whether it did.
     @inline(__always)
     private static func find(
         _ names: [StaticString], _ scanner: inout JSONScanner, depth: Int, into positions: inout Positions,
         scanValue: (inout JSONScanner, Int?) throws(JSONError) -> Bool
-    ) throws(JSONError) -> Bool {
-        var isPlain = true
+    ) throws(JSONError) {
         try scanner.object(depth: depth) { (scanner, range) throws(JSONError) in
             let key = UnsafeBufferPointer(start: scanner.base + range.lowerBound, count: range.count)
             let (index, start) = (index(of: key, in: names), scanner.position)
+            // A key with escapes could be another spelling of one of the names.
+            guard index != nil || !key.contains(ASCII.backslash) else {
+                throw .unexpected(byte: ASCII.backslash, offset: range.lowerBound, expected: .key)
+            }
             if try !scanValue(&scanner, index) { _ = try scanner.value(depth: depth) }
-            let isUsable =
-                index.map { positions.insert(start..<scanner.position, at: $0) } ?? !key.contains(ASCII.backslash)
-            if !isUsable { isPlain = false }
+            guard let index, !positions.insert(start..<scanner.position, at: index) else { return }
+            throw .duplicateKey("\(names[index])", offset: range.lowerBound - 1)
         }
-        return isPlain
     }
 
     private static func checkLimits(_ names: [StaticString], _ text: [UInt8]) {

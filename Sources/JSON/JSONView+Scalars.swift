@@ -39,7 +39,7 @@ extension JSONView {
         let content = range.lowerBound + 1..<range.upperBound - 1
         var other = other
         let isEqual = other.withUTF8 { other in
-            text.withUnsafeBufferPointer { UnsafeBufferPointer(rebasing: $0[content]).elementsEqual(other) }
+            walk { walker in other.indices.allSatisfy { other[$0] == walker.base[content.lowerBound &+ $0] } }
         }
         return isEqual && !hasEscapes(in: content)
     }

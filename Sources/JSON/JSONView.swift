@@ -62,11 +62,7 @@ package struct JSONView: Sendable {
 
     /// A copy of ``bytes``, which does not keep the whole text in memory.
     package var copiedBytes: [UInt8] {
-        Array(unsafeUninitializedCapacity: range.count) { copy, count in
-            count = text.withUnsafeBufferPointer {
-                copy.initialize(fromContentsOf: UnsafeBufferPointer(rebasing: $0[range]))
-            }
-        }
+        text.withUnsafeBufferPointer { Array(UnsafeBufferPointer(rebasing: $0[range])) }
     }
 
     package var isNull: Bool { kind == .null }

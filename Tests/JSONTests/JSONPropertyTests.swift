@@ -55,7 +55,9 @@ struct JSONPropertyTests {
             let inner = object { randomValue(&$0, depth: 1) }
             var bytes = Array(object { Bool.random(using: &$0) ? inner : randomValue(&$0, depth: 1) }.utf8)
             if round.isMultiple(of: 3) { mutate(&bytes, &random) }
-            guard let found = JSONFields.parse(bytes, ["a", "b"], innerNames: ["c", "a"], at: 1) else { continue }
+            var found: (outer: JSONFields, inner: JSONFields)?
+            _ = JSONFields.parse(bytes, ["a", "b"], innerNames: ["c", "a"], at: 1) { found = ($0, $1) }
+            guard let found else { continue }
             parsed += 1
             let outer = try JSONView(parsing: bytes).fields(["a", "b"])
             let expected = try (outer[1]?.kind == .object ? outer[1]! : .emptyObject).fields(["c", "a"])
@@ -69,7 +71,7 @@ struct JSONPropertyTests {
     func onePassDepth(arrays: Int) {
         let nested = String(repeating: "[", count: arrays) + String(repeating: "]", count: arrays)
         let bytes = Array(#"{"a":{"b":\#(nested)}}"#.utf8)
-        let isParsed = JSONFields.parse(bytes, ["a"], innerNames: ["b"], at: 0) != nil
+        let isParsed = JSONFields.parse(bytes, ["a"], innerNames: ["b"], at: 0) { _, _ in }
         #expect(isParsed == (arrays == 62) && isParsed == (refusal(of: bytes) == nil))
     }
 

@@ -70,21 +70,24 @@ package final class LiveConversation: TranslatingDialect {
     package func forEachRequest(in text: [UInt8], _ body: (consuming Request) -> Void) {
         var method = ""
         var id: [UInt8]?
-        do throws(Refusal) {
-            guard let fields = LiveMessage.fields(in: text) else {
-                return try forEachRequest(in: try LiveMessage(text: text, method: &method, id: &id), body)
-            }
-            let message = try LiveMessage(fields.outer, method: &method, id: &id)
-            guard message.isPublish, let topic = try singleTopic(in: fields.inner) else {
-                return try forEachRequest(in: message, body)
-            }
-            let command = Command.publish(
-                try LiveCommands.publish(
-                    fields.inner, of: LiveAttributes(view: message.attributes), to: topic, hasID: id != nil))
-            body(Request(reference: message.reference(for: command), command: command))
-        } catch {
-            body(Request(reference: RequestReference(id: id, method: method), command: .refuse(error)))
+        func refuse(_ refusal: Refusal) {
+            body(Request(reference: RequestReference(id: id, method: method), command: .refuse(refusal)))
         }
+        let isParsed = LiveMessage.withFields(in: text) { top, fields in
+            do throws(Refusal) {
+                let message = try LiveMessage(top, method: &method, id: &id)
+                guard message.isPublish, let topic = try singleTopic(in: fields) else {
+                    return try forEachRequest(in: message, body)
+                }
+                let attributes = LiveAttributes(view: message.attributes)
+                let publish = try LiveCommands.publish(fields, of: attributes, to: topic, hasID: id != nil)
+                body(message.request(for: .publish(publish)))
+            } catch { refuse(error) }
+        }
+        guard !isParsed else { return }
+        do throws(Refusal) {
+            try forEachRequest(in: try LiveMessage(text: text, method: &method, id: &id), body)
+        } catch { refuse(error) }
     }
 
     /// Calls `body` only if the whole message is valid.
@@ -95,7 +98,7 @@ package final class LiveConversation: TranslatingDialect {
         }
         let commands = try LiveCommands.commands(in: message)
         try Self.checkCopies(Self.copiedBytes(in: commands))
-        for command in commands { body(Request(reference: message.reference(for: command), command: command)) }
+        for command in commands { body(message.request(for: command)) }
     }
 
     /// Returns the topic of a publish if `topicName` names exactly one; nil otherwise.

@@ -35,10 +35,10 @@ struct LiveMessage {
         try self.init(try view.requestFields(Self.keys), method: &method, id: &id)
     }
 
-    /// Finds the top-level fields of a text frame, and the attributes of a publish, in one pass. Returns nil for an
+    /// Finds the top-level fields of a text frame, and the attributes of a publish, in one pass. Returns false for an
     /// invalid or unusual frame, which needs ``init(text:method:id:)``.
-    static func fields(in text: [UInt8]) -> (outer: JSONFields, inner: JSONFields)? {
-        JSONFields.parse(text, keys, innerNames: LiveCommands.publishKeys, at: 2)
+    static func withFields(in text: [UInt8], _ body: (_ top: JSONFields, _ attributes: JSONFields) -> Void) -> Bool {
+        JSONFields.parse(text, keys, innerNames: LiveCommands.publishKeys, at: 2, body)
     }
 
     /// - Parameter fields: the values of `id`, `method` and `attributes`.
@@ -62,16 +62,17 @@ struct LiveMessage {
 
     var isPublish: Bool { method == "publish" || method == "new-message" }
 
-    /// Returns a reference to this request. The broker's reply will carry the same reference.
+    /// Returns the request for one of this message's commands.
     ///
     /// A publish or a consumer's acknowledgement may have no `id`. The broker then replies only if it refuses the
     /// request.
-    func reference(for command: Command) -> RequestReference {
-        switch command {
-        case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):
-            RequestReference(id: id, method: method, wantsReply: id != nil)
-        default: RequestReference(id: id, method: method)
-        }
+    func request(for command: Command) -> Request {
+        let wantsReply =
+            switch command {
+            case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt): id != nil
+            default: true
+            }
+        return Request(reference: RequestReference(id: id, method: method, wantsReply: wantsReply), command: command)
     }
 
     /// The list of methods, for error messages.
