@@ -112,9 +112,7 @@ final class Publisher {
         precondition(results.count == batch.drafts.count, "a sequencer answers every draft")
         if monitoring.isTracing { monitoring.trace(batch, results, &turn) }
         var next = 0
-        // Removing the entries is cheaper than iterating over them, which would copy each one.
-        batch.entries.reverse()
-        while let entry = batch.entries.popLast() {
+        for entry in batch.entries {
             if let refusal = entry.refusal {
                 turn.refuse(refusal, entry.connection, entry.reference)
                 continue

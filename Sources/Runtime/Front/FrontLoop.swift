@@ -728,10 +728,11 @@ package final class FrontLoop {
             while !effects.isEmpty {
                 var batch: [ShardEffect] = []
                 swap(&batch, &effects)
-                // Removing the effects is cheaper than iterating over them, which would copy each one.
-                batch.reverse()
-                while let effect = batch.popLast() { execute(effect) }
-                if effects.isEmpty, batch.capacity <= Self.keptEffects { swap(&batch, &effects) }
+                // Reading an effect would copy it. So move it out, and leave one without a payload in its place.
+                for index in batch.indices { execute(exchange(&batch[index], with: .confirmSending)) }
+                guard effects.isEmpty, batch.capacity <= Self.keptEffects else { continue }
+                batch.removeAll(keepingCapacity: true)
+                swap(&batch, &effects)
             }
             if shard.awaitsStorage { shard.durable(through: port.storage.awaitMore(), into: &effects) }
             if shard.awaitsReplicas {
