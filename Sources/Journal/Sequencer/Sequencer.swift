@@ -629,15 +629,10 @@ package struct Sequencer: Sendable {
 }
 
 extension Record {
-    /// Whether this record needs no checks of its own once `previous` has been admitted. It must be the next record of
-    /// the same journal, and a later message of the same partition. It must have no id, no time to live and no row.
+    /// Whether this record needs no checks of its own once `previous` has been admitted. It must continue the burst of
+    /// `previous`, without a gap in their journal.
     fileprivate func isPlainSuccessor(of previous: Record) -> Bool {
-        guard previous.position > 0, position == previous.position + 1, slot == previous.slot,
-            origin == previous.origin, seen == previous.seen, time >= previous.time,
-            let message, let earlier = previous.message
-        else { return false }
-        return message.offset > earlier.offset && message.generation == earlier.generation && message.messageID == nil
-            && message.expiry == nil && message.row == nil && message.topic == earlier.topic
+        previous.position > 0 && position == previous.position + 1 && continuesBurst(of: previous)
     }
 }
 

@@ -12,13 +12,14 @@ extension [Sequenced] {
 }
 
 extension Record {
+    /// Whether this record can follow `previous` in a burst. See `endOfBurst(from:)`.
     @inline(__always)
-    fileprivate func continuesBurst(of previous: Record) -> Bool {
+    package func continuesBurst(of previous: Record) -> Bool {
         guard slot == previous.slot, origin == previous.origin, seen == previous.seen, time >= previous.time,
             previous.position == 0 ? position == 0 : position > previous.position,
             let message, let earlier = previous.message
         else { return false }
-        return message.offset > earlier.offset && message.generation == earlier.generation && message.messageID == nil
-            && message.expiry == nil && message.row == nil && message.topic == earlier.topic
+        return message.offset > earlier.offset && message.generation == earlier.generation && message.isPlain
+            && message.topic == earlier.topic
     }
 }

@@ -96,6 +96,11 @@ package final class Message: Sendable, Equatable {
         indirect case table(RowVersion?, formerPayload: [UInt8]?, expiry: WallTime?)
     }
 
+    /// Whether the message has no id, no time to live and no row.
+    var isPlain: Bool {
+        if case .plain = extras, case .none = messageID { true } else { false }
+    }
+
     /// When the message expires; nil for never.
     package var expiry: WallTime? {
         switch extras {
