@@ -103,7 +103,7 @@ package protocol Ledger: AnyObject {
     /// receives exactly the messages after `heads`.
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced])
 
-    /// Does the same for a single topic, without the cost of the arrays.
+    /// Like ``heads(of:)`` for a single topic, without the cost of the arrays.
     func heads(ofTopic name: TopicName) -> (heads: Cursor, sequence: UInt64, batch: [Sequenced])
 }
 

@@ -1,6 +1,6 @@
 import Model
 
-/// Coordinates cluster membership and replication on one node. Runs on the control thread.
+/// Coordinates cluster membership and replication on one node.
 ///
 /// ``Membership`` runs separately, so that gossip never waits for ``Replication``. The control plane links the two: it
 /// connects to members that become alive, and tells replication which members are dead.

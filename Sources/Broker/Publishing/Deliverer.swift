@@ -210,7 +210,7 @@ final class Deliverer: RecordDeliverer {
         for (name, heads) in zip(names, moment.heads) { raiseHeads(heads, of: name) }
     }
 
-    /// Does the same for a single topic.
+    /// Like ``deliverThroughHeads(of:_:)`` for a single topic.
     func deliverThroughHeads(ofTopic name: TopicName, _ turn: inout Turn) {
         guard !isBehind else { return }
         let moment = context.ledger.heads(ofTopic: name)

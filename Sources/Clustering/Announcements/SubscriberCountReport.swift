@@ -2,7 +2,7 @@ import Model
 
 /// The subscriber counts that a node sends to its peers, and the time until the next report.
 ///
-/// Encoding or decoding a report holds up replication, because both run on the control thread. To keep these delays
+/// Encoding or decoding a report holds up replication, because both run in the control plane. To keep these delays
 /// short and rare, reports have a size limit, and a node sends large reports less often.
 package struct SubscriberCountReport: Sendable {
     /// The maximum number of topics in a report. The topics with the fewest subscribers are left out.

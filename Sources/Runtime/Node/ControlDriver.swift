@@ -193,24 +193,25 @@ package final class ControlDriver: Sendable {
 
     /// Processes frames, unless earlier inputs are queued or a timer is due. Returns whether it did.
     ///
-    /// The only other input that this method processes is new records. All other work can take long, and is left to the
-    /// control loop, so that the calling thread soon returns to its sockets.
+    /// The only other input that this method processes is new records. Everything else is left to the control loop.
+    /// A frame can still take a while: an acknowledgement can make this node send a whole window of records.
     private func applyIfIdle(_ frames: [ControlPlane.Input], _ core: Core) -> Bool {
         let now = core.clock().monotonic
         // Mark a wakeup as pending, so that the frames' records do not wake the loop when they reach the inbox.
-        guard now < core.timerAt, inbox.withLock({ $0.requestWake(if: $0.hasLanes && $0.isEmpty) }) else {
-            return false
-        }
+        guard core.host != nil, now < core.timerAt, inbox.withLock({ $0.requestWake(if: $0.hasLanes && $0.isEmpty) })
+        else { return false }
         core.apply(frames, at: now)
-        let records = inbox.withLock { inbox in
-            inbox.isWakeRequested = false
-            return inbox.drainRecords()
+        let (records, hasOtherInput) = inbox.withLock { inbox in
+            let records = inbox.drainRecords()
+            inbox.isWakeRequested = !inbox.isEmpty
+            return (records, inbox.isWakeRequested)
         }
         if !records.isEmpty { core.apply([.sequenced(records)], at: now) }
         let deadline = core.plane.nextDeadline(after: now)
         perform(core)
         schedule(deadline, after: now, core)
         updateHasLanes(core)
+        if hasOtherInput { wake() }
         return true
     }
 

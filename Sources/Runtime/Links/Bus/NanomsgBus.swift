@@ -18,7 +18,8 @@ package final class NanomsgBus: Sendable {
 
     /// Starts listening, and starts the send thread and the receive thread.
     ///
-    /// `receiver` gets batches of events from both threads, possibly at the same time. It must not call ``close()``.
+    /// `receiver` gets batches of events from both threads, possibly at the same time. The bus holds no lock during
+    /// the call, so `receiver` may call any method except ``close()``.
     package init(
         identity: LinkIdentity, keys: ClusterKeyRing, listen: HostPort, settings: BusSettings = BusSettings(),
         random: @escaping LinkRandom = systemLinkRandom, receiver: @escaping @Sendable ([BusEvent]) -> Void
