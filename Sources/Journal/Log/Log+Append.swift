@@ -221,7 +221,7 @@ extension Log {
             if topics[oldest.key]?.ring?.oldest == oldest.sequence { dropFromRing(oldest.key) }
         }
         if ringUsage.isMostlyDropped {
-            ringUsage.removeDropped { [topics] in topics[$0.key]?.ring?.record(at: $0.sequence) != nil }
+            ringUsage.removeDropped { [topics] in topics.ring(of: $0.key, holds: $0.sequence) }
         }
     }
 

@@ -25,7 +25,7 @@ extension Log {
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
             // Skip memory topics. They have a ring buffer, but that alone does not identify them: a disk topic has one
             // too if another node created a memory topic with the same name. So also check the registry.
-            guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
+            guard !topics.hasRing(key) || registry.topic(key.name)?.durability == .disk, let topic = topics[key] else {
                 continue
             }
             for partition in topic.partitions {

@@ -76,6 +76,18 @@ package struct MessageIndexes: Sequence, Sendable {
     /// faster than getting the topic's index.
     func singleMessage(of key: TopicGeneration) -> (time: HybridTime, size: Int)? { singles[key]?.timeAndSize }
 
+    /// Whether a topic's ring buffer holds the record with this local sequence number. Does not expand a compact index.
+    func ring(of key: TopicGeneration, holds sequence: UInt64) -> Bool {
+        if case .inMemory(_, let only, _) = singles[key] { return only == sequence }
+        return full[key]?.ring?.record(at: sequence) != nil
+    }
+
+    /// Whether a topic has a ring buffer. Does not expand a compact index.
+    func hasRing(_ key: TopicGeneration) -> Bool {
+        if case .inMemory = singles[key] { return true }
+        return full[key]?.ring != nil
+    }
+
     /// Stores every index in its smallest form.
     package mutating func shrinkAll() {
         for key in full.keys { shrink(key) }
