@@ -24,31 +24,42 @@ package struct PackedBlock: Sendable {
 
     init(_ rows: ArraySlice<some Packable>) {
         lowest = Packable.Columns(repeating: .max)
-        var highest = Packable.Columns(repeating: 0)
-        for row in rows {
-            let columns = row.columns
-            for column in columns.indices {
-                lowest[column] = min(lowest[column], columns[column])
-                highest[column] = max(highest[column], columns[column])
+        let count = rows.count
+        withUnsafeTemporaryAllocation(of: UInt64.self, capacity: lowest.count * count) { table in
+            // Store the numbers column by column, so that each of the following loops is short and simple.
+            for (index, row) in rows.enumerated() {
+                let columns = row.columns
+                for column in columns.indices { table[column &* count &+ index] = columns[column] }
+            }
+            func numbers(in column: Int) -> UnsafeBufferPointer<UInt64> {
+                UnsafeBufferPointer(rebasing: table[column * count..<(column + 1) * count])
+            }
+            for column in widths.indices {
+                let (low, high) = (numbers(in: column).reduce(.max, min), numbers(in: column).reduce(0, max))
+                lowest[column] = low
+                widths[column] = UInt8(UInt64.bitWidth - (high &- low).leadingZeroBitCount)
+                rowWidth += UInt16(widths[column])
+            }
+            // Reading a number always accesses two adjacent words, so allocate one extra word after the last row.
+            words = [UInt64](repeating: 0, count: count * Int(rowWidth) / 64 + 2)
+            var start = 0
+            for column in widths.indices where widths[column] > 0 {
+                insert(numbers(in: column), above: lowest[column], from: start)
+                start += Int(widths[column])
             }
         }
-        for column in widths.indices {
-            widths[column] = UInt8(UInt64.bitWidth - (highest[column] &- lowest[column]).leadingZeroBitCount)
-            rowWidth += UInt16(widths[column])
-        }
-        // Reading a number always accesses two adjacent words, so allocate one extra word after the last row.
-        words = [UInt64](repeating: 0, count: rows.count * Int(rowWidth) / 64 + 2)
-        let (lowest, widths) = (lowest, widths)
+    }
+
+    /// Fills a column, which starts at the bit `start` of each row.
+    private mutating func insert(_ numbers: UnsafeBufferPointer<UInt64>, above lowest: UInt64, from start: Int) {
+        let step = Int(rowWidth)
         words.withUnsafeMutableBufferPointer { words in
-            var bit = 0
-            for row in rows {
-                let columns = row.columns
-                for column in columns.indices where widths[column] > 0 {
-                    let bits = UInt128(columns[column] &- lowest[column]) &<< UInt128(bit & 63)
-                    words[bit >> 6] |= UInt64(truncatingIfNeeded: bits)
-                    words[bit >> 6 + 1] |= UInt64(truncatingIfNeeded: bits &>> 64)
-                    bit += Int(widths[column])
-                }
+            var bit = start
+            for number in numbers {
+                let bits = UInt128(number &- lowest) &<< UInt128(bit & 63)
+                words[bit >> 6] |= UInt64(truncatingIfNeeded: bits)
+                words[bit >> 6 + 1] |= UInt64(truncatingIfNeeded: bits &>> 64)
+                bit &+= step
             }
         }
     }
