@@ -7,9 +7,8 @@ struct LogLoop: ~Copyable {
     let settings: LogThread.Settings
     let clocks: @Sendable () -> Now
     let observer: any LogObserver
-    /// Records that have a sequence number but are not written to the log yet. A slice can share the storage of a
-    /// batch, so a batch that is written on its own is never copied.
-    private var pending: ArraySlice<Sequenced> = []
+    /// Records that have a sequence number but are not written to the log yet.
+    private var pending: [Sequenced] = []
     private var reads: ReadQueue
     private var indexBudget: IndexBudget?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
@@ -183,7 +182,7 @@ struct LogLoop: ~Copyable {
     private mutating func execute(_ command: LogCommand, _ written: (Int) -> Void) {
         switch command {
         case .append(let batch):
-            if pending.isEmpty { pending = batch[...] } else { pending += batch }
+            if pending.isEmpty { pending = batch } else { pending += batch }
             if isStalled, batch.contains(where: \.record.makesRoom) { retryAt = .zero }
         case .skip(let run): log.skip(run)
         case .read(let read, let reply): reads.add(.topic(read, reply))
@@ -231,32 +230,32 @@ struct LogLoop: ~Copyable {
     /// Writes the pending records in order, in batches of bounded size.
     private mutating func write(_ written: (Int) -> Void) {
         guard !isStalled || isClosing || clocks().monotonic >= retryAt else { return }
-        while !pending.isEmpty {
-            var (end, cost) = (pending.startIndex, 0)
-            while end < pending.endIndex, cost < Self.batchLimit {
+        var start = 0
+        defer { pending = Array(pending[start...]) }
+        while start < pending.count {
+            var (end, cost) = (start, 0)
+            while end < pending.count, cost < Self.batchLimit {
                 cost += Self.cost(of: pending[end].record)
                 end += 1
             }
-            let batch = Array(pending[..<end])
+            // A slice of the whole array is converted without a copy.
+            let batch = Array(pending[start..<end])
             do {
-                if !hasFailed { try append(batch) }
+                if !hasFailed { try append(batch, pendingFrom: start) }
             } catch {
                 if let failure = log.failure { fail(failure) } else { stall(error) }
-                // A stall can last long, so release the records that are written. The slice would keep them alive.
-                pending = Array(pending)[...]
                 return
             }
             scheduleSync(of: batch)
-            pending = pending[end...]
+            start = end
             written(cost)
         }
-        pending = []
     }
 
     /// Appends a batch. If the disk is full, the log may use its emergency reserve of disk space. It does so only if
-    /// one of the pending records will free space, for example by deleting a topic.
-    private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
-        guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
+    /// one of the pending records from `start` on will free space, for example by deleting a topic.
+    private mutating func append(_ batch: [Sequenced], pendingFrom start: Int) throws(StorageError) {
+        guard isStalled, pending[start...].contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
         compactAt = .zero
     }
