@@ -33,7 +33,7 @@ package final class Authorizer {
             return .rateLimited
         }
         if context.sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
-        if let expiry = context.sessions[sessionIndex].principal.expiry, expiry <= now.wall {
+        if let expiry = context.sessions.principal(ifOpen: sessionIndex)?.expiry, expiry <= now.wall {
             return .authenticationExpired
         }
         return nil
