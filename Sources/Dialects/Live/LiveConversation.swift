@@ -68,13 +68,8 @@ package final class LiveConversation: TranslatingDialect {
     }
 
     package func forEachRequest(in text: [UInt8], _ body: (consuming Request) -> Void) {
-        var method = ""
-        var id: [UInt8]?
-        func refuse(_ refusal: Refusal) {
-            body(Request(reference: RequestReference(id: id, method: method), command: .refuse(refusal)))
-        }
         let isParsed = LiveMessage.withFields(in: text) { top, fields in
-            do throws(Refusal) {
+            refusingOnError(body) { (method, id) throws(Refusal) in
                 let message = try LiveMessage(top, method: &method, id: &id)
                 guard message.isPublish, let topic = try singleTopic(in: fields) else {
                     return try forEachRequest(in: message, body)
@@ -82,12 +77,25 @@ package final class LiveConversation: TranslatingDialect {
                 let attributes = LiveAttributes(view: message.attributes)
                 let publish = try LiveCommands.publish(fields, of: attributes, to: topic, hasID: id != nil)
                 body(message.request(for: .publish(publish)))
-            } catch { refuse(error) }
+            }
         }
         guard !isParsed else { return }
-        do throws(Refusal) {
+        refusingOnError(body) { (method, id) throws(Refusal) in
             try forEachRequest(in: try LiveMessage(text: text, method: &method, id: &id), body)
-        } catch { refuse(error) }
+        }
+    }
+
+    /// Runs `parse`. If it throws, passes the refusal to `body`, with the method and the id that `parse` has found.
+    @inline(__always)
+    private func refusingOnError(
+        _ body: (consuming Request) -> Void,
+        parse: (_ method: inout String, _ id: inout [UInt8]?) throws(Refusal) -> Void
+    ) {
+        var method = ""
+        var id: [UInt8]?
+        do throws(Refusal) { try parse(&method, &id) } catch {
+            body(Request(reference: RequestReference(id: id, method: method), command: .refuse(error)))
+        }
     }
 
     /// Calls `body` only if the whole message is valid.
