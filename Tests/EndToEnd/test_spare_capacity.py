@@ -13,6 +13,8 @@ from wire import Wire, masked
 
 ROOT = token("root", ["admin"])
 TOPICS, MESSAGES = 100, 1_000
+# More messages than the node's caches of recent records can hold.
+CACHED = 40_000
 
 pytestmark = needs_compiler
 
@@ -31,10 +33,15 @@ def fill_topics(wire, prefix, settings, **attributes):
         topic = f"{prefix}-{number}"
         wire.say("create-topic", id="create", topicName=topic, **settings)
         wire.answer("create")
-        request = {"method": "publish", "attributes": {"topicName": topic, "message": 1, **attributes}}
-        wire.socket.sendall(masked(0x81, json.dumps(request).encode()) * (MESSAGES - 1))
-        wire.say("publish", id="last", **request["attributes"])
-        wire.answer("last")
+        publish(wire, topic, MESSAGES, **attributes)
+
+
+def publish(wire, topic, count, **attributes):
+    """Publishes `count` messages, and waits until the node has accepted the last one."""
+    request = {"method": "publish", "attributes": {"topicName": topic, "message": 1, **attributes}}
+    wire.socket.sendall(masked(0x81, json.dumps(request).encode()) * (count - 1))
+    wire.say("publish", id="last", **request["attributes"])
+    wire.answer("last")
 
 
 def test_a_table_frees_the_memory_of_overwritten_rows(counted):
@@ -42,5 +49,7 @@ def test_a_table_frees_the_memory_of_overwritten_rows(counted):
     fill_topics(wire, "fills-the-caches", {})
     before = allocated()
     fill_topics(wire, "table", {"kind": "table"}, key="row")
+    # A row takes more memory than a plain message. So refill the caches with what they held at the first measurement.
+    publish(wire, "fills-the-caches-0", CACHED)
     # The node drops old versions of rows every 10 seconds.
     eventually("the memory is free again", lambda: allocated() - before < 2 * MEBIBYTE, limit=40)
