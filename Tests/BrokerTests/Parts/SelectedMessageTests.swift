@@ -56,11 +56,17 @@ struct SelectedMessageTests {
 
     @Test("does not search all headers for each subscriber")
     func costOfHeaders() throws {
-        let selectors = [try Broker.Selector([.headers(.header("tag-999", .exists))], limit: 1_000)]
+        // One name can collide with many others in the hash table, whose seed is random. So take the median of several.
+        let selectors = try (991...999).map {
+            try Broker.Selector([.headers(.header("tag-\($0)", .exists))], limit: 1_000)
+        }
         let costs = [4, 256].map { (count: Int) -> Int? in
             var message = makeSelected(headers: (0..<count).map { (name: "tag-\(100 + $0)", value: "") })
-            for _ in 0..<100 { _ = message.passes(selectors) }
-            return InstructionCount.ofSecondRun { _ = message.passes(selectors) }
+            for _ in 0..<100 { _ = message.passes([selectors[0]]) }
+            let counts = selectors.map { [$0] }.compactMap { selector in
+                InstructionCount.ofSecondRun { _ = message.passes(selector) }
+            }
+            return counts.isEmpty ? nil : counts.sorted()[counts.count / 2]
         }
         guard let few = costs[0], let many = costs[1] else { return }
         #expect(many < 5 * few)
