@@ -5,13 +5,13 @@ import Model
 /// log.
 ///
 /// A message is *settled* once it is acknowledged or abandoned. The dispatcher tracks only unsettled messages: those
-/// that are queued or in flight. ``QueueGroups`` keeps those that are about to become dead letters. In the partitions
-/// that this node dispatches, every other message up to ``readThrough`` is settled.
+/// that are queued or in flight. ``DeadLetterQueue`` keeps those that are about to become dead letters. In the
+/// partitions that this node dispatches, every other message up to ``readThrough`` is settled.
 ///
 /// To save memory, the dispatcher can *unload* its messages. An unloaded message keeps its place in the queue and its
 /// count of attempts, but not its content. The content is *reloaded* from the log when it is needed. For a memory
 /// topic, the log has only the recent history, so the content may be gone by then.
-struct GroupDispatcher {
+package struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
     private(set) var isOnMemoryTopic: Bool
@@ -76,11 +76,11 @@ struct GroupDispatcher {
     }
 
     /// A message to dispatch.
-    struct Work {
+    package struct Work {
         /// The message's record; nil while the message is unloaded.
         fileprivate(set) var item: Sequenced?
         let partition: Partition
-        let offset: UInt64
+        package let offset: UInt64
         /// The size of the message, including its headers.
         let bytes: Int
         /// How many times the message was dispatched.
@@ -94,7 +94,7 @@ struct GroupDispatcher {
         /// An estimate of the memory that a record uses in addition to ``bytes``.
         static let overhead = 256
 
-        init(item: Sequenced, partition: Partition, offset: UInt64) {
+        package init(item: Sequenced, partition: Partition, offset: UInt64) {
             self.item = item
             self.partition = partition
             self.offset = offset

@@ -30,9 +30,7 @@ package struct QueueGroups {
     private var dueGroups = ArrivalList<GroupKey>()
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
-    /// Messages that have used up their attempts and are not yet written to the dead-letter topic.
-    private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
-    private var stalled = StalledGroups()
+    private var deadLetters: DeadLetterQueue
     /// Acknowledgements to send again, because they did not reach the node that dispatched the message.
     private var acknowledgementsToResend: [(id: DeliveryID, session: String)] = []
     /// When the next round is due. A *round* does all scheduled work: it reassigns partitions, writes dead letters and
@@ -53,6 +51,7 @@ package struct QueueGroups {
         records = GroupRecords(settings: settings, origin: location.origin)
         reader = GroupRecordReader(settings: settings)
         budget = GroupBudget(settings: settings.groups)
+        deadLetters = DeadLetterQueue(settings: settings.groups)
     }
 
     /// Whether this loop dispatches messages for no group. If so, the caller needs to pass on only the messages of
@@ -163,7 +162,7 @@ package struct QueueGroups {
         for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
         groupsWithWork.remove(key)
         dueGroups.remove(key)
-        stalled.remove(key)
+        deadLetters.endStall(of: key)
         budget.remove(key)
         changed.remove(key)
         if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
@@ -336,7 +335,7 @@ package struct QueueGroups {
         // A member may join before the next record is written. It must not get the settled messages again, nor those
         // that are about to become dead letters.
         var skipped = settled
-        for (owner, work) in deadLetters where owner == key {
+        for work in deadLetters.letters(of: key) {
             skipped.insert(after: work.offset - 1, through: work.offset, of: work.partition)
         }
         dispatchers[existing: key].skipped = skipped
@@ -390,11 +389,7 @@ package struct QueueGroups {
         turn.countUpdates(1)
         // Unload last, so that a group can send what it has just read even if memory is short.
         defer { limitMemory(after: key, &topics, &turn) }
-        if !dispatchers[existing: key].exhausted.isEmpty, !stalled.isWaiting(key),
-            deadLetters.count < settings.groups.waiting
-        {
-            // A stalled group tries only one letter, so that it does not fill the queue that all groups share.
-            let limit = stalled.contains(key) ? 1 : Int.max
+        if !dispatchers[existing: key].exhausted.isEmpty, let limit = deadLetters.allowance(of: key) {
             let letters = dispatchers[existing: key].removeLoadedExhausted(atMost: limit)
             for work in letters { queueDeadLetter(work, of: key, &turn) }
             if letters.count < limit, let work = dispatchers[existing: key].exhausted.first {
@@ -402,15 +397,12 @@ package struct QueueGroups {
             }
         }
         // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
-        guard deadLetters.count < settings.groups.waiting, !(isPaused && key.acknowledges) else {
+        guard !deadLetters.isFull, !(isPaused && key.acknowledges) else {
             groupsWithWork.insert(key)
             return
         }
-        if stalled.contains(key) {
-            let unwritten = dispatchers[existing: key].exhausted.count + deadLetters.count { $0.key == key }
-            guard unwritten < settings.groups.waiting else { return }
-            // The refused messages may be gone by now, for example because they have expired.
-            if unwritten == 0 { stalled.remove(key) }
+        guard deadLetters.admitDispatch(of: key, exhaustedCount: dispatchers[existing: key].exhausted.count) else {
+            return
         }
         while let work = dispatchers[existing: key].next() {
             if let expiry = work.message?.expiry, expiry <= turn.now.wall {
@@ -538,7 +530,7 @@ package struct QueueGroups {
 
     /// Queues a message for the dead-letter topic. The group counts the message as done only once it is written there.
     private mutating func queueDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) {
-        deadLetters.append((key, work))
+        deadLetters.append(work, of: key)
         wake(at: turn.now.monotonic, &turn)
     }
 
@@ -588,8 +580,7 @@ package struct QueueGroups {
     /// Dispatches waiting messages, up to the work limit of one turn, and schedules the next round.
     package mutating func endRound(_ topics: inout Topics, _ turn: inout Turn) {
         resumeReaders(&topics, &turn)
-        groupsWithWork.formUnion(
-            stalled.beginRetries(at: turn.now.monotonic, repeatingAfter: settings.groups.retryDelay))
+        groupsWithWork.formUnion(deadLetters.beginRetries(at: turn.now.monotonic))
         for key in groupsWithWork.sorted() { dueGroups.append(key) }
         groupsWithWork = []
         let workLimit = turn.servedReceivers + Self.workPerTurn
@@ -598,7 +589,7 @@ package struct QueueGroups {
             dispatch(key, &topics, &turn)
         }
         if !dueGroups.isEmpty { wake(at: turn.now.monotonic + .milliseconds(1), &turn) }
-        var next = min(shares.dueAt, recordsAt, stalled.retryAt)
+        var next = min(shares.dueAt, recordsAt, deadLetters.retryAt)
         if !deadLetters.isEmpty || reader.isStopped {
             next = min(next, turn.now.monotonic + settings.groups.retryDelay)
         }
@@ -608,31 +599,26 @@ package struct QueueGroups {
 
     /// Removes and returns the dead letters that are waiting to be written. If a write fails, the caller must put the
     /// dead letter back with ``keepDeadLetter(_:of:)``.
-    mutating func drainDeadLetters() -> [(key: GroupKey, work: GroupDispatcher.Work)] {
-        defer { deadLetters = [] }
-        return deadLetters
-    }
+    mutating func drainDeadLetters() -> [DeadLetterQueue.Letter] { deadLetters.drain() }
 
-    mutating func keepDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey) { deadLetters.append((key, work)) }
+    mutating func keepDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey) { deadLetters.append(work, of: key) }
 
     /// Gives a dead letter that the node cannot store back to its group, and stalls the group. The letter must not stay
     /// in the queue that all groups share, because a full queue stops all of them.
     mutating func deadLetterRefused(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         dispatchers[existing: key].appendExhausted(work)
-        stalled.insert(key, retryingAt: turn.now.monotonic + settings.groups.retryDelay)
+        deadLetters.stall(key, at: turn.now.monotonic)
         // The end of the round then counts the letter towards the group's memory.
         groupsWithWork.insert(key)
     }
 
     /// Whether a dead letter of this group was refused so recently that no other should be tried yet.
-    func isWaitingToRetry(_ key: GroupKey) -> Bool { stalled.isWaiting(key) }
+    func isWaitingToRetry(_ key: GroupKey) -> Bool { deadLetters.isWaitingToRetry(key) }
 
     package mutating func deadLetterWritten(of key: GroupKey, _ turn: inout Turn) {
         noteProgress(of: key, &turn)
-        guard stalled.contains(key) else { return }
-        stalled.remove(key)
-        groupsWithWork.insert(key)
+        if deadLetters.endStall(of: key) { groupsWithWork.insert(key) }
     }
 
     /// Whether this loop dispatches messages to a group.
@@ -876,8 +862,7 @@ package struct QueueGroups {
 
     /// Returns the offsets that this node may add to a group's record, because their messages are settled.
     private func settledOffsets(of key: GroupKey, since record: GroupRecord) -> OffsetRanges {
-        let letters = deadLetters.filter { $0.key == key }.map(\.work)
-        return dispatchers[existing: key].settled(after: record.floor, except: letters) {
+        dispatchers[existing: key].settled(after: record.floor, except: deadLetters.letters(of: key)) {
             shares.includes($0, of: key) && !shares.hasReturned($0.origin)
         }
     }

@@ -107,3 +107,25 @@ extension ShardContext {
             Session(connection: .number(index), name: "s\(index)", principal: principal, dialect: ""))
     }
 }
+
+extension GroupKey {
+    /// A group of the topic `work` that uses acknowledgements.
+    static func named(_ name: String) -> GroupKey {
+        GroupKey(topic: BrokerTests.topic("work"), name: name, acknowledges: true)
+    }
+}
+
+extension Sequenced {
+    /// The first message of the topic `work`.
+    static func firstJob() -> Sequenced {
+        let (ledger, name) = (TestLedger(), BrokerTests.topic("work"))
+        _ = ledger.createTopic(
+            TopicCreation(
+                name: name, kind: .stream, durability: .disk, owner: "alice", groups: [], settings: TopicSettings()))
+        let draft = Draft(
+            topic: name, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: Array("1".utf8))
+        _ = ledger.publish([draft])
+        return ledger.drainMailbox().last!
+    }
+}
