@@ -23,7 +23,7 @@ package struct GroupDispatcher {
     /// Whether the group takes new messages as they arrive. If false, it is catching up from the log.
     var isCaughtUp = false
     var read: ReadID?
-    var reload: Reload?
+    var reload: GroupReload?
     /// Messages that have used up their attempts, but cannot become dead letters yet. Either they must be reloaded
     /// first, or the node has refused to store their dead letters.
     private(set) var exhausted: [Work] = []
@@ -55,25 +55,6 @@ package struct GroupDispatcher {
 
     /// The number of messages that the dispatcher tracks, whether they are loaded or not.
     var entryCount: Int { waitingCount + inFlight.count + exhausted.count }
-
-    /// A running read that reloads messages.
-    struct Reload {
-        let id: ReadID
-        let partition: Partition
-        /// The offset of the first message that the read asks for.
-        let first: UInt64
-        /// A local sequence number. A missing message counts as gone only if the read has reached this number.
-        let through: UInt64
-
-        /// Returns the last offset that `page` covers. If a message from `first` to that offset is not in the page, the
-        /// log no longer has it. Returns nil if the page covers nothing, so the read must be repeated.
-        func lastOffset(in page: TopicPage) -> UInt64? {
-            if page.cursor[partition] >= first { return page.cursor[partition] }
-            // While the disk rejects writes, a read ends at the last written record. So a missing message may just not
-            // be written yet.
-            return !page.more && page.reached >= through ? first : nil
-        }
-    }
 
     /// A message to dispatch.
     package struct Work {

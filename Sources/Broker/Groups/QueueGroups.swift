@@ -268,17 +268,7 @@ package struct QueueGroups {
             resumeReaders(&topics, &turn)
         }
         if let reload = dispatchers[key]?.reload, reload.id == id {
-            dispatchers[existing: key].reload = nil
-            guard case .success(let page) = result, let last = reload.lastOffset(in: page) else {
-                return retryRead(of: key, &turn)
-            }
-            let offsets = reload.first...last
-            let countBefore = dispatchers[existing: key].entryCount
-            let letters = dispatchers[existing: key].reload(from: page, of: reload.partition, covering: offsets)
-            skippedCount += UInt64(clamping: countBefore - dispatchers[existing: key].entryCount - letters.count)
-            for work in letters { queueDeadLetter(work, of: key, &turn) }
-            noteProgress(of: key, &turn)
-            return dispatch(key, &topics, &turn)
+            return endReload(reload, of: key, result, &topics, &turn)
         }
         guard dispatchers[key]?.read == id else { return }
         dispatchers[existing: key].read = nil
@@ -344,20 +334,30 @@ package struct QueueGroups {
     /// Reads an unloaded message, and those after it, from the log. Does nothing if the group is already reloading.
     private mutating func reload(_ work: GroupDispatcher.Work, of key: GroupKey, _ topics: Topics, _ turn: inout Turn) {
         guard dispatchers[existing: key].reload == nil, let id = beginRead(for: key, &turn) else { return }
-        dispatchers[existing: key].reload = GroupDispatcher.Reload(
+        let reload = GroupReload(
             id: id, partition: work.partition, first: work.offset, through: topics.deliveredThrough)
-        // Read only what the group needs, and no more than it can expect to keep in memory.
-        let last = max(work.offset, dispatchers[existing: key].lastUnloadedOffset(of: work.partition) ?? 0)
+        dispatchers[existing: key].reload = reload
         let share = budget.fairShare(isOnMemoryTopic: dispatchers[existing: key].isOnMemoryTopic)
-        let bytes = min(settings.reads.pageBytes, share)
-        let count = min(
-            Int(clamping: last - work.offset + 1), settings.groups.waiting, bytes / GroupDispatcher.Work.overhead)
-        let cursor = Cursor([work.partition: work.offset - 1])
-        let read = TopicRead(
-            topic: key.topic, generation: dispatchers[existing: key].generation,
-            mode: .following(cursor: cursor, after: 0, through: topics.deliveredThrough),
-            messageLimit: count, byteLimit: bytes, isForGroup: true, partition: work.partition)
+        let read = reload.read(
+            of: key.topic, lastUnloaded: dispatchers[existing: key].lastUnloadedOffset(of: work.partition),
+            within: (settings.groups.waiting, min(settings.reads.pageBytes, share)))
         turn.emit(.read(id, read))
+    }
+
+    private mutating func endReload(
+        _ reload: GroupReload, of key: GroupKey, _ result: Result<TopicPage, Refusal>, _ topics: inout Topics,
+        _ turn: inout Turn
+    ) {
+        dispatchers[existing: key].reload = nil
+        guard case .success(let page) = result, let offsets = reload.offsets(coveredBy: page) else {
+            return retryRead(of: key, &turn)
+        }
+        let countBefore = dispatchers[existing: key].entryCount
+        let letters = dispatchers[existing: key].reload(from: page, of: reload.partition, covering: offsets)
+        skippedCount += UInt64(clamping: countBefore - dispatchers[existing: key].entryCount - letters.count)
+        for work in letters { queueDeadLetter(work, of: key, &turn) }
+        noteProgress(of: key, &turn)
+        dispatch(key, &topics, &turn)
     }
 
     /// Registers a read for a group. If too many reads are running, returns nil and continues the group later.
