@@ -6,7 +6,7 @@ import Model
 ///
 /// A message is *settled* once it is acknowledged or abandoned. The dispatcher tracks only unsettled messages: those
 /// that are queued or in flight. ``DeadLetterQueue`` keeps those that are about to become dead letters. In the
-/// partitions that this node dispatches, every other message up to ``readThrough`` is settled.
+/// partitions that this node dispatches, every other message up to ``position`` is settled.
 ///
 /// To save memory, the dispatcher can *unload* its messages. An unloaded message keeps its place in the queue and its
 /// count of attempts, but not its content. The content is *reloaded* from the log when it is needed. For a memory
@@ -15,14 +15,7 @@ package struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
     private(set) var isOnMemoryTopic: Bool
-    /// How far the dispatcher has read. Each message up to this cursor was either added to this dispatcher's queue, or
-    /// skipped because another node dispatches it.
-    var readThrough: Cursor
-    /// The last local sequence number that the group has read. Used only while it reads from the log.
-    var after: UInt64 = 0
-    /// Whether the group takes new messages as they arrive. If false, it is catching up from the log.
-    var isCaughtUp = false
-    var read: ReadID?
+    var position: GroupReadPosition
     var reload: GroupReload?
     /// Messages that have used up their attempts, but cannot become dead letters yet. Either they must be reloaded
     /// first, or the node has refused to store their dead letters.
@@ -35,9 +28,6 @@ package struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// The offsets that the dispatcher had already read when its read position was moved back. It skips these messages
-    /// when it reads them again, so that they are not queued twice.
-    var skipped = OffsetRanges()
     /// Acknowledgements that reached this node after another node had taken over the partition, or shortly before the
     /// group forgot its entries. They are not in the group's record yet.
     var lateAcknowledgements = OffsetRanges()
@@ -101,7 +91,7 @@ package struct GroupDispatcher {
         self.key = key
         self.generation = generation
         self.isOnMemoryTopic = isOnMemoryTopic
-        self.readThrough = readThrough
+        position = GroupReadPosition(topic: key.topic, readThrough: readThrough)
         self.members = members
     }
 
@@ -327,7 +317,7 @@ package struct GroupDispatcher {
 
     /// Hands partitions over to another node. Members can still acknowledge the messages that are in flight.
     mutating func handOver(_ partitions: Set<Partition>) {
-        for partition in partitions { skipped.removeAll(of: partition) }
+        position.stopSkipping(in: partitions)
         dropWaiting { partitions.contains($0.partition) }
         for (number, flight) in inFlight where partitions.contains(flight.work.partition) {
             inFlight[number]?.work.isHandedOver = true
@@ -351,7 +341,7 @@ package struct GroupDispatcher {
         fresh.forEach(hold)
         for flight in inFlight.values { hold(flight.work) }
         var settled = lateAcknowledgements
-        for (partition, last) in readThrough.offsets where isOwned(partition) {
+        for (partition, last) in position.readThrough.offsets where isOwned(partition) {
             settled.insert(
                 after: floor(partition), through: last, of: partition, without: outstanding[partition]?.sorted() ?? [])
         }

@@ -139,7 +139,6 @@ package struct QueueGroups {
             key: key, generation: state.definition.generation, isOnMemoryTopic: state.definition.durability == .memory,
             readThrough: state.heads,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
-        dispatchers[existing: key].isCaughtUp = true
         keysOfTopics[key.topic].append(key)
     }
 
@@ -165,7 +164,7 @@ package struct QueueGroups {
         deadLetters.endStall(of: key)
         budget.remove(key)
         changed.remove(key)
-        if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
+        dispatcher.position.releaseTopic(&topics)
         keysOfTopics[key.topic].remove(key)
     }
 
@@ -177,11 +176,11 @@ package struct QueueGroups {
         if message.topic == GroupRecord.topic { return merge(item, message, &topics, &turn) }
         guard let keys = keysOfTopics[message.topic] else { return }
         turn.countUpdates(keys.count)
-        for key in keys where dispatchers[existing: key].isCaughtUp {
+        for key in keys where dispatchers[existing: key].position.isCaughtUp {
             // If the group has no members or its queue is full, do not queue the message. The group reads it from the
             // log later.
             if dispatchers[existing: key].members.isEmpty || isFull(key) {
-                fallBehind(key, after: item.sequence - 1, &topics)
+                dispatchers[existing: key].position.fallBehind(after: item.sequence - 1, &topics)
             } else {
                 enqueue(item, message, of: key, &turn)
                 dispatch(key, &topics, &turn)
@@ -201,47 +200,36 @@ package struct QueueGroups {
     private mutating func enqueue(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
         let partition = item.record.partition(of: message)
         guard message.generation == dispatchers[existing: key].generation,
-            message.offset > dispatchers[existing: key].readThrough[partition]
+            dispatchers[existing: key].position.advance(to: message.offset, of: partition)
         else { return }
-        dispatchers[existing: key].readThrough.advance(partition, to: message.offset)
         guard shares.includes(partition, of: key) else { return }
         noteProgress(of: key, &turn)
         // Skip table rows. Groups do not enforce per-row read permissions, so a row could leak to a member or to the
         // dead-letter topic.
         guard message.row == nil, !item.isLost, !item.isSilent || item.isEarlierCopy,
-            !dispatchers[existing: key].skipped.contains(message.offset, of: partition),
+            !dispatchers[existing: key].position.skips(message.offset, of: partition),
             !key.acknowledges || !records.isSettled(message.offset, of: partition, key)
         else { return }
         dispatchers[existing: key].append(
             GroupDispatcher.Work(item: item, partition: partition, offset: message.offset))
     }
 
-    /// Stops following the live stream. The group reads the next messages from the log.
-    private mutating func fallBehind(_ key: GroupKey, after sequence: UInt64, _ topics: inout Topics) {
-        guard let topic = topics.index(of: key.topic) else { return }
-        dispatchers[existing: key].isCaughtUp = false
-        dispatchers[existing: key].after = sequence
-        topics.addReader(of: topic)
-    }
-
     /// Reads more messages from the log if the group has room for them. Returns to the live stream if the group has
     /// caught up.
     private mutating func continueReading(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
-        guard let dispatcher = dispatchers[key], !dispatcher.isCaughtUp, dispatcher.read == nil,
+        guard let dispatcher = dispatchers[key], dispatcher.position.needsRead,
             !dispatcher.members.isEmpty, !isFull(key, share: 2),
             let topic = topics.index(of: key.topic)
         else { return }
         let state = topics[topic]
-        if dispatcher.after < state.lastSequence, !state.isCovered(by: dispatcher.readThrough) {
+        if dispatcher.position.after < state.lastSequence, !state.isCovered(by: dispatcher.position.readThrough) {
             let allowed = allowance(of: key)
             // The recent messages are enqueued all at once. If the group may not take that many, it reads from the log.
-            guard let recent = state.recent.after(dispatcher.after),
+            guard let recent = state.recent.after(dispatcher.position.after),
                 !allowed.isReduced || recent.count <= allowed.waiting
             else {
                 guard let id = beginRead(for: key, &turn) else { return }
-                dispatchers[existing: key].read = id
-                let mode = TopicRead.Mode.following(
-                    cursor: dispatcher.readThrough, after: dispatcher.after, through: topics.deliveredThrough)
+                let mode = dispatchers[existing: key].position.beginRead(id, through: topics.deliveredThrough)
                 return turn.emit(
                     .read(
                         id,
@@ -253,8 +241,7 @@ package struct QueueGroups {
                 if let message = item.record.message { enqueue(item, message, of: key, &turn) }
             }
         }
-        dispatchers[existing: key].isCaughtUp = true
-        topics.removeReader(of: topic)
+        dispatchers[existing: key].position.catchUp(&topics)
         dispatch(key, &topics, &turn)
     }
 
@@ -270,8 +257,7 @@ package struct QueueGroups {
         if let reload = dispatchers[key]?.reload, reload.id == id {
             return endReload(reload, of: key, result, &topics, &turn)
         }
-        guard dispatchers[key]?.read == id else { return }
-        dispatchers[existing: key].read = nil
+        guard dispatchers[key]?.position.endRead(id) == true else { return }
         guard case .success(let page) = result else { return retryRead(of: key, &turn) }
         for gap in page.gaps where gap.from <= gap.to && shares.includes(gap.partition, of: key) {
             // The offsets can come from a peer, so they must not be able to overflow the counter.
@@ -280,10 +266,7 @@ package struct QueueGroups {
         for item in page.messages {
             if let message = item.record.message { enqueue(item, message, of: key, &turn) }
         }
-        for (partition, offset) in page.cursor.offsets {
-            dispatchers[existing: key].readThrough.advance(partition, to: offset)
-        }
-        dispatchers[existing: key].after = max(dispatchers[existing: key].after, page.reached)
+        dispatchers[existing: key].position.advance(past: page)
         noteProgress(of: key, &turn)
         dispatch(key, &topics, &turn)
     }
@@ -328,7 +311,7 @@ package struct QueueGroups {
         for work in deadLetters.letters(of: key) {
             skipped.insert(after: work.offset - 1, through: work.offset, of: work.partition)
         }
-        dispatchers[existing: key].skipped = skipped
+        dispatchers[existing: key].position.skipOnly(skipped)
     }
 
     /// Reads an unloaded message, and those after it, from the log. Does nothing if the group is already reloading.
@@ -707,7 +690,7 @@ package struct QueueGroups {
 
     private func partitions(of key: GroupKey, _ topics: Topics) -> Set<Partition> {
         guard let dispatcher = dispatchers[key] else { return [] }
-        var found = Set(dispatcher.readThrough.offsets.keys)
+        var found = Set(dispatcher.position.readThrough.offsets.keys)
         if let state = topics[key.topic] { found.formUnion(state.heads.offsets.keys) }
         return found
     }
@@ -715,20 +698,8 @@ package struct QueueGroups {
     /// Rewinds the group to its saved progress in the given partitions. This is needed, for example, when this node
     /// takes the partitions over from another node.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
-        guard !partitions.isEmpty, let record = records[key] else { return }
-        var offsets = dispatchers[existing: key].readThrough.offsets
-        for partition in partitions {
-            offsets[partition] = record.floor(of: partition)
-            dispatchers[existing: key].skipped.removeAll(of: partition)
-        }
-        dispatchers[existing: key].readThrough = Cursor(offsets)
-        // Discard any pending read, because it started from the old cursor.
-        dispatchers[existing: key].read = nil
-        if dispatchers[existing: key].isCaughtUp {
-            fallBehind(key, after: 0, &topics)
-        } else {
-            dispatchers[existing: key].after = 0
-        }
+        guard let record = records[key] else { return }
+        dispatchers[existing: key].position.rewind(partitions, to: record.floor, &topics)
     }
 
     // MARK: Records
@@ -779,24 +750,10 @@ package struct QueueGroups {
             // Do not dispatch messages that were already acknowledged or abandoned on another node.
             dispatchers[existing: key].dropWaiting { after.isSettled($0.offset, of: $0.partition) }
             let earlier = before.start.offsets.keys.filter { after.start[$0] < before.start[$0] }
-            goBack(key, Set(earlier.filter { shares.includes($0, of: key) }), from: before, &topics)
+            let own = Set(earlier.filter { shares.includes($0, of: key) })
+            dispatchers[existing: key].position.moveStart(of: own, from: before.floor, to: after.floor, &topics)
             continueReading(key, &topics, &turn)
         }
-    }
-
-    /// Moves a group's read position back. This is needed when two nodes have recorded different starting offsets for
-    /// the group, and the other node's offset is earlier. Messages that are already enqueued are not enqueued again.
-    private mutating func goBack(
-        _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
-    ) {
-        var skipped = dispatchers[existing: key].skipped
-        for partition in partitions {
-            skipped.insert(
-                after: before.floor(of: partition), through: dispatchers[existing: key].readThrough[partition],
-                of: partition)
-        }
-        rewind(key, partitions, &topics)
-        dispatchers[existing: key].skipped = skipped
     }
 
     /// Starts the dispatcher of a group whose members acknowledge messages. It continues from the group's saved
@@ -814,8 +771,7 @@ package struct QueueGroups {
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
-        dispatchers[existing: key].isCaughtUp = true
-        fallBehind(key, after: 0, &topics)
+        dispatchers[existing: key].position.fallBehind(after: 0, &topics)
         continueReading(key, &topics, &turn)
     }
 
