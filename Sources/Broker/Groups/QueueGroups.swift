@@ -24,20 +24,10 @@ package struct QueueGroups {
     private var unreachable: Set<NodeID> = []
     /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
-    /// The groups that have messages to dispatch or a log read to retry. They are processed at `dueAt`.
-    private var groupsWithWork: Set<GroupKey> = []
-    /// The groups that are due to dispatch, in order. They may need more than one turn.
-    private var dueGroups = ArrivalList<GroupKey>()
-    /// Groups with progress that is not written to `$groups` yet.
-    private var changed: Set<GroupKey> = []
+    private var rounds: GroupRounds
     private var deadLetters: DeadLetterQueue
     /// Acknowledgements to send again, because they did not reach the node that dispatched the message.
     private var acknowledgementsToResend: [(id: DeliveryID, session: String)] = []
-    /// When the next round is due. A *round* does all scheduled work: it reassigns partitions, writes dead letters and
-    /// progress records, and retries what has failed.
-    private var dueAt = MonotonicTime.distantFuture
-    /// When the progress of the groups in `changed` is next written to `$groups`.
-    private var recordsAt = MonotonicTime.distantFuture
     /// Whether dispatching to groups with acknowledgements is paused, because the node is about to stop.
     private var isPaused = false
     /// How many messages the groups have skipped, because the topic no longer had them.
@@ -51,6 +41,7 @@ package struct QueueGroups {
         records = GroupRecords(settings: settings, origin: location.origin)
         reader = GroupRecordReader(settings: settings)
         budget = GroupBudget(settings: settings.groups)
+        rounds = GroupRounds(settings: settings.groups)
         deadLetters = DeadLetterQueue(settings: settings.groups)
     }
 
@@ -83,7 +74,7 @@ package struct QueueGroups {
 
     /// Starts loading the saved progress of all groups from `$groups`.
     package mutating func loadProgress(_ topics: inout Topics, _ turn: inout Turn) {
-        wake(at: shares.scheduleFirstAssignment(at: turn.now.monotonic), &turn)
+        rounds.schedule(at: shares.scheduleFirstAssignment(at: turn.now.monotonic), &turn)
         if topics.index(of: GroupRecord.topic) == nil { return recordsAreRead(&topics, &turn) }
         reader.readNext(topics, &turn)
     }
@@ -115,7 +106,7 @@ package struct QueueGroups {
         }
         // A group with acknowledgements expires unless it is saved to `$groups` regularly. The next save may be due now
         // that a member has joined, so set a timer to check.
-        if key.acknowledges { wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn) }
+        if key.acknowledges { rounds.scheduleRetry(&turn) }
         dispatch(key, &topics, &turn)
     }
 
@@ -159,11 +150,9 @@ package struct QueueGroups {
     private mutating func drop(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard let dispatcher = dispatchers.removeValue(forKey: key) else { return }
         for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
-        groupsWithWork.remove(key)
-        dueGroups.remove(key)
+        rounds.remove(key)
         deadLetters.endStall(of: key)
         budget.remove(key)
-        changed.remove(key)
         dispatcher.position.releaseTopic(&topics)
         keysOfTopics[key.topic].remove(key)
     }
@@ -273,8 +262,8 @@ package struct QueueGroups {
 
     /// Retries a failed read in the next round of scheduled work, which runs after `retryDelay` at the latest.
     private mutating func retryRead(of key: GroupKey, _ turn: inout Turn) {
-        groupsWithWork.insert(key)
-        wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
+        rounds.deferDispatch(of: key)
+        rounds.scheduleRetry(&turn)
     }
 
     // MARK: Limiting memory
@@ -353,7 +342,7 @@ package struct QueueGroups {
     /// Schedules a round for the groups that wait to start a read. They then continue even if no running read ends.
     private mutating func scheduleReaders(_ turn: inout Turn) {
         guard let time = budget.nextReaderTime(at: turn.now.monotonic) else { return }
-        wake(at: max(time, turn.now.monotonic + .milliseconds(1)), &turn)
+        rounds.schedule(at: max(time, turn.now.monotonic + .milliseconds(1)), &turn)
     }
 
     /// Continues the groups that wait for a read, up to the work limit of one turn.
@@ -381,7 +370,7 @@ package struct QueueGroups {
         }
         // Stop dispatching while too many dead letters are waiting to be written. This keeps that queue bounded.
         guard !deadLetters.isFull, !(isPaused && key.acknowledges) else {
-            groupsWithWork.insert(key)
+            rounds.deferDispatch(of: key)
             return
         }
         guard deadLetters.admitDispatch(of: key, exhaustedCount: dispatchers[existing: key].exhausted.count) else {
@@ -399,8 +388,8 @@ package struct QueueGroups {
             else {
                 dispatchers[existing: key].requeue(work)
                 if let time = dispatchers[existing: key].nextWake {
-                    groupsWithWork.insert(key)
-                    wake(at: time, &turn)
+                    rounds.deferDispatch(of: key)
+                    rounds.schedule(at: time, &turn)
                 }
                 break
             }
@@ -514,7 +503,7 @@ package struct QueueGroups {
     /// Queues a message for the dead-letter topic. The group counts the message as done only once it is written there.
     private mutating func queueDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) {
         deadLetters.append(work, of: key)
-        wake(at: turn.now.monotonic, &turn)
+        rounds.schedule(at: turn.now.monotonic, &turn)
     }
 
     /// Schedules an acknowledgement to be sent again, because it did not reach the dispatching node. Does nothing if
@@ -523,23 +512,14 @@ package struct QueueGroups {
         guard acknowledgementsToResend.count < settings.groups.acknowledgementRetries, shares.hasSeenLately(id.origin)
         else { return }
         acknowledgementsToResend.append((id, session))
-        wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
+        rounds.scheduleRetry(&turn)
     }
 
     // MARK: Rounds
 
-    private mutating func wake(at time: MonotonicTime, _ turn: inout Turn) {
-        guard time < dueAt else { return }
-        dueAt = time
-        turn.schedule(.groups, at: time)
-    }
-
     private mutating func noteProgress(of key: GroupKey, _ turn: inout Turn) {
         guard key.acknowledges, dispatchers[key] != nil else { return }
-        changed.insert(key)
-        guard recordsAt == .distantFuture else { return }
-        recordsAt = turn.now.monotonic + settings.groups.recordDelay
-        wake(at: recordsAt, &turn)
+        rounds.markUnsaved(key, &turn)
     }
 
     /// Returns whether a round of scheduled work is due: takeovers, dead letters, progress records and retries.
@@ -551,11 +531,7 @@ package struct QueueGroups {
     /// 3. ``drainDeadLetters()``
     /// 4. ``recordsToWrite(_:_:)``
     /// 5. ``endRound(_:_:)``
-    package mutating func beginRound(at now: MonotonicTime) -> Bool {
-        guard dueAt <= now else { return false }
-        dueAt = .distantFuture
-        return true
-    }
+    package mutating func beginRound(at now: MonotonicTime) -> Bool { rounds.beginRound(at: now) }
 
     /// How much work the waiting groups may do in one turn, in the units of `Turn.servedReceivers`.
     private static let workPerTurn = 1_024
@@ -563,21 +539,16 @@ package struct QueueGroups {
     /// Dispatches waiting messages, up to the work limit of one turn, and schedules the next round.
     package mutating func endRound(_ topics: inout Topics, _ turn: inout Turn) {
         resumeReaders(&topics, &turn)
-        groupsWithWork.formUnion(deadLetters.beginRetries(at: turn.now.monotonic))
-        for key in groupsWithWork.sorted() { dueGroups.append(key) }
-        groupsWithWork = []
+        rounds.deferDispatch(of: deadLetters.beginRetries(at: turn.now.monotonic))
+        rounds.queueDeferred()
         let workLimit = turn.servedReceivers + Self.workPerTurn
-        while turn.servedReceivers < workLimit, let key = dueGroups.first {
-            dueGroups.remove(key)
-            dispatch(key, &topics, &turn)
-        }
-        if !dueGroups.isEmpty { wake(at: turn.now.monotonic + .milliseconds(1), &turn) }
-        var next = min(shares.dueAt, recordsAt, deadLetters.retryAt)
+        while turn.servedReceivers < workLimit, let key = rounds.nextDue() { dispatch(key, &topics, &turn) }
+        var next = min(shares.dueAt, deadLetters.retryAt)
         if !deadLetters.isEmpty || reader.isStopped {
             next = min(next, turn.now.monotonic + settings.groups.retryDelay)
         }
         if !dispatchers.isEmpty { next = min(next, records.renewalsAt) }
-        if next < .distantFuture { wake(at: max(next, turn.now.monotonic + .milliseconds(20)), &turn) }
+        rounds.endRound(nextWorkAt: next, &turn)
     }
 
     /// Removes and returns the dead letters that are waiting to be written. If a write fails, the caller must put the
@@ -593,7 +564,7 @@ package struct QueueGroups {
         dispatchers[existing: key].appendExhausted(work)
         deadLetters.stall(key, at: turn.now.monotonic)
         // The end of the round then counts the letter towards the group's memory.
-        groupsWithWork.insert(key)
+        rounds.deferDispatch(of: key)
     }
 
     /// Whether a dead letter of this group was refused so recently that no other should be tried yet.
@@ -601,7 +572,7 @@ package struct QueueGroups {
 
     package mutating func deadLetterWritten(of key: GroupKey, _ turn: inout Turn) {
         noteProgress(of: key, &turn)
-        if deadLetters.endStall(of: key) { groupsWithWork.insert(key) }
+        if deadLetters.endStall(of: key) { rounds.deferDispatch(of: key) }
     }
 
     /// Whether this loop dispatches messages to a group.
@@ -616,15 +587,13 @@ package struct QueueGroups {
     /// their progress.
     package mutating func pause(_ turn: inout Turn) {
         isPaused = true
-        guard !changed.isEmpty else { return }
-        recordsAt = turn.now.monotonic
-        wake(at: recordsAt, &turn)
+        rounds.saveNow(&turn)
     }
 
     /// Dispatches messages again after ``pause(_:)``.
     package mutating func resume(_ turn: inout Turn) {
         isPaused = false
-        wake(at: turn.now.monotonic, &turn)
+        rounds.schedule(at: turn.now.monotonic, &turn)
     }
 
     // MARK: Nodes that join and leave
@@ -636,7 +605,7 @@ package struct QueueGroups {
     ///   - ignoringIfUnchanged: pass true to skip the reassignment when the set is the same as before.
     package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
-            wake(at: time, &turn)
+            rounds.schedule(at: time, &turn)
         }
     }
 
@@ -649,8 +618,8 @@ package struct QueueGroups {
         unreachable = nodes
         guard hasRecovered else { return }
         // Some nodes are reachable again, so their group members can take queued messages.
-        groupsWithWork.formUnion(dispatchers.keys)
-        wake(at: turn.now.monotonic, &turn)
+        rounds.deferDispatch(of: dispatchers.keys)
+        rounds.schedule(at: turn.now.monotonic, &turn)
     }
 
     /// Reassigns partitions among the nodes, if it is time to do so. This node may take over partitions from stopped
@@ -673,7 +642,7 @@ package struct QueueGroups {
             given[key] = Set(partitions(of: key, topics).filter { shares.included($0, of: key) })
         }
         let returned = shares.reassign(at: turn.now.monotonic)
-        if shares.dueAt < .distantFuture { wake(at: shares.dueAt, &turn) }
+        if shares.dueAt < .distantFuture { rounds.schedule(at: shares.dueAt, &turn) }
         guard let returned else { return nil }
         for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
@@ -683,7 +652,7 @@ package struct QueueGroups {
             let stale = before.filter { returned.contains($0.origin) }
             dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
             rewind(key, own.subtracting(before.subtracting(stale)), &topics)
-            groupsWithWork.insert(key)
+            rounds.deferDispatch(of: key)
         }
         return shares.assignedAmong
     }
@@ -712,7 +681,7 @@ package struct QueueGroups {
         guard !reader.isFinished else { return }
         guard case .success(let page) = result else {
             guard topics.index(of: GroupRecord.topic) != nil else { return recordsAreRead(&topics, &turn) }
-            return wake(at: turn.now.monotonic + settings.groups.retryDelay, &turn)
+            return rounds.scheduleRetry(&turn)
         }
         for item in page.messages {
             if let message = item.record.message { merge(item, message, &topics, &turn) }
@@ -732,7 +701,7 @@ package struct QueueGroups {
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
         // `$groups` keeps only its newest records. So this node counts new records to know when it must write the old
         // ones again, before they are dropped. Records for deleted topics take up room too, so count them as well.
-        if records.countArrival() { wake(at: turn.now.monotonic, &turn) }
+        if records.countArrival() { rounds.schedule(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
         // A topic's definition always arrives before the records of its groups. If the topic is missing, it was
@@ -770,7 +739,7 @@ package struct QueueGroups {
             isOnMemoryTopic: topics[key.topic]?.definition.durability == .memory, readThrough: readThrough,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
-        if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
+        if let time = records.scheduleRenewals(at: turn.now.monotonic) { rounds.schedule(at: time, &turn) }
         dispatchers[existing: key].position.fallBehind(after: 0, &topics)
         continueReading(key, &topics, &turn)
     }
@@ -782,14 +751,14 @@ package struct QueueGroups {
     mutating func recordsToWrite(_ topics: inout Topics, _ turn: inout Turn) -> [GroupRecord] {
         let now = turn.now.monotonic
         if records.startScheduledRenewals(at: now), !dispatchers.isEmpty, let next = records.scheduleRenewals(at: now) {
-            wake(at: next, &turn)
+            rounds.schedule(at: next, &turn)
         }
         for key in records.dueRenewals(of: dispatchers.keys, members, topics, at: turn.now)
         where !dispatchers[existing: key].isRefreshDue {
             dispatchers[existing: key].isRefreshDue = true
             noteProgress(of: key, &turn)
         }
-        let changes = recordsAt <= now ? changedRecords() : []
+        let changes = rounds.isSaveDue(at: now) ? changedRecords() : []
         if reader.isStopped { reader.readNext(topics, &turn) }
         return changes
     }
@@ -802,10 +771,7 @@ package struct QueueGroups {
     }
 
     private mutating func changedRecords() -> [GroupRecord] {
-        recordsAt = .distantFuture
-        let keys = changed.sorted()
-        changed = []
-        return keys.compactMap { key in
+        rounds.drainUnsaved().compactMap { key in
             guard let before = records[key] else { return nil }
             var record = before
             record.markDone(settledOffsets(of: key, since: before))
