@@ -34,7 +34,7 @@ package struct GroupDispatcher {
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
     /// The members that are paused because they declined a message, sorted by `until`.
-    private var resting = Deque<(session: String, until: MonotonicTime)>()
+    private var paused = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
     /// The account that is charged for the group's entries. It belongs to the user who last got a message, or who
@@ -114,13 +114,13 @@ package struct GroupDispatcher {
     /// the message yet, it goes ahead of the later messages of its partition.
     mutating func putBackDeclined(_ work: Work) {
         guard work.attempts == 0, !work.isHandedOver else { return putBack(work) }
-        var place = again.endIndex
+        var destination = again.endIndex
         for index in again.indices.reversed() where again[index].partition == work.partition {
             guard again[index].attempts == 0 else { continue }
             guard again[index].offset > work.offset else { break }
-            place = index
+            destination = index
         }
-        again.insert(work, at: place)
+        again.insert(work, at: destination)
         count(work, 1)
     }
 
@@ -178,15 +178,15 @@ package struct GroupDispatcher {
         at now: MonotonicTime
     ) -> ConnectionAddress? {
         members.avoid(unreachable)
-        while let first = resting.first, first.until <= now {
-            _ = resting.popFirst()
-            members.edit(first.session) { $0.isResting = false }
+        while let first = paused.first, first.until <= now {
+            _ = paused.popFirst()
+            members.edit(first.session) { $0.isUnavailable = false }
         }
         return members.choose(below: limits.messages) { $0.load == 0 || $0.bytes + work.bytes <= limits.bytes }
     }
 
     /// When the first paused member can get messages again; nil if no member is paused.
-    var nextWake: MonotonicTime? { resting.first?.until }
+    var nextWake: MonotonicTime? { paused.first?.until }
 
     /// Marks a message as in flight to a member.
     mutating func markInFlight(
@@ -217,9 +217,9 @@ package struct GroupDispatcher {
 
     /// Pauses delivery to a member until `time`. `time` must not decrease from one call to the next.
     mutating func pause(_ session: String, until time: MonotonicTime) {
-        guard members[session]?.isResting == false else { return }
-        members.edit(session) { $0.isResting = true }
-        resting.append((session, time))
+        guard members[session]?.isUnavailable == false else { return }
+        members.edit(session) { $0.isUnavailable = true }
+        paused.append((session, time))
     }
 
     /// Removes the messages for which `isGone` returns true, whether they wait for a member or are ``exhausted``.

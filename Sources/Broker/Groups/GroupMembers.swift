@@ -55,7 +55,7 @@ struct GroupMember: Assignee {
     var inFlight: Set<UInt64> = []
     var bytes = 0
     /// Whether the member is briefly paused because it declined a message.
-    var isResting = false
+    var isUnavailable = false
 
     var load: Int { inFlight.count }
 

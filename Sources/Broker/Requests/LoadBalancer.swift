@@ -6,7 +6,7 @@ protocol Assignee {
     /// The number of messages or requests that the connection has yet to acknowledge or answer.
     var load: Int { get }
     /// Whether assignments to the connection are paused.
-    var isResting: Bool { get }
+    var isUnavailable: Bool { get }
 }
 
 /// A pool of connections that share a queue group's messages or a topic's requests. The connections are called members.
@@ -52,7 +52,7 @@ struct LoadBalancer<Member: Assignee> {
         let changed = nodes.symmetricDifference(avoided)
         avoided = nodes
         // Sort the members, so that their order does not depend on hash values.
-        let concerned = members.values.filter { changed.contains($0.address.node) && !$0.isResting }
+        let concerned = members.values.filter { changed.contains($0.address.node) && !$0.isUnavailable }
         for member in concerned.sorted(by: { $0.address.session < $1.address.session }) {
             if nodes.contains(member.address.node) {
                 unrank(member.address, member.load)
@@ -68,23 +68,27 @@ struct LoadBalancer<Member: Assignee> {
         far.freeSpareCapacity()
     }
 
-    private func isEligible(_ member: Member) -> Bool { !member.isResting && !avoided.contains(member.address.node) }
+    private func isEligible(_ member: Member) -> Bool {
+        !member.isUnavailable && !avoided.contains(member.address.node)
+    }
 
     /// Applies `change` to a member. If this changes the member's load, the member is placed behind the others that
     /// have the same load.
     mutating func edit(_ session: String, _ change: (inout Member) -> Void) {
         // Copy only these three fields. Holding a copy of the whole member would trigger copy-on-write in `change`.
-        guard let before = members[session].map({ (address: $0.address, load: $0.load, isResting: $0.isResting) })
+        guard
+            let before = members[session].map({ (address: $0.address, load: $0.load, isUnavailable: $0.isUnavailable) })
         else {
             return
         }
         change(&members[existing: session])
-        let (load, isResting) = (members[existing: session].load, members[existing: session].isResting)
-        guard before.load != load || before.isResting != isResting, !avoided.contains(before.address.node) else {
+        let (load, isUnavailable) = (members[existing: session].load, members[existing: session].isUnavailable)
+        guard before.load != load || before.isUnavailable != isUnavailable, !avoided.contains(before.address.node)
+        else {
             return
         }
-        if !before.isResting { unrank(before.address, before.load) }
-        if !isResting { rank(before.address, load) }
+        if !before.isUnavailable { unrank(before.address, before.load) }
+        if !isUnavailable { rank(before.address, load) }
     }
 
     /// Chooses the least loaded member for which `accepts` returns true.

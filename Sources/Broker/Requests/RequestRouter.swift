@@ -527,7 +527,7 @@ private struct Responder: Assignee {
     var requests: Set<UInt64> = []
 
     var load: Int { requests.count }
-    var isResting: Bool { false }
+    var isUnavailable: Bool { false }
 
     /// Whether the responder subscribed to the given generation of the topic. A topic that is deleted and created again
     /// may have a new owner, so responders of the old topic must not get its requests.

@@ -61,11 +61,11 @@ package struct LoginQueue<Login> {
         let ranks = waiting.map { rank(of: $0.address) }
         guard let index = ranks.indices.reversed().max(by: { ranks[$0] < ranks[$1] }) else { return nil }
         let displaced = waiting.remove(at: index)
-        finish(from: displaced.address, failed: false)
+        endLogin(from: displaced.address, failed: false)
         return displaced.login
     }
 
-    /// Removes and returns the login to check next. Call ``finish(from:failed:)`` after the check.
+    /// Removes and returns the login to check next. Call ``endLogin(from:failed:)`` after the check.
     package mutating func next() -> Login? {
         let ranks = waiting.map { rank(of: $0.address) }
         guard let best = ranks.indices.min(by: { ranks[$0] < ranks[$1] }) else { return nil }
@@ -75,7 +75,7 @@ package struct LoginQueue<Login> {
     }
 
     /// Records that a login is no longer in progress.
-    package mutating func finish(from address: NetworkAddress?, failed: Bool) {
+    package mutating func endLogin(from address: NetworkAddress?, failed: Bool) {
         let remaining = inProgress[address, default: 1] - 1
         inProgress[address] = remaining > 0 ? remaining : nil
         if failed { updateHistory(of: address) { $0.failures += 1 } }
@@ -87,7 +87,7 @@ package struct LoginQueue<Login> {
         var abandoned: [Login] = []
         for index in waiting.indices.reversed() where isAbandoned(waiting[index].login) {
             let entry = waiting.remove(at: index)
-            finish(from: entry.address, failed: true)
+            endLogin(from: entry.address, failed: true)
             abandoned.append(entry.login)
         }
         return abandoned

@@ -162,7 +162,7 @@ final class LoginService: Sendable {
         let user = inUse.value.users.authenticate(name: login.name, password: login.password)
         let now = clock().monotonic
         state.withLock { state in
-            state.logins.finish(from: login.address, failed: user == nil)
+            state.logins.endLogin(from: login.address, failed: user == nil)
             if user == nil {
                 state.throttle.recordFailure(user: login.name, from: login.address, at: now)
             } else {

@@ -30,11 +30,11 @@ struct LoginQueueTests {
         var queue = Queue(at: .zero)
         enqueue(1, &queue)
         #expect(queue.next() == 1)
-        queue.finish(from: address(1), failed: true)
+        queue.endLogin(from: address(1), failed: true)
         enqueue(1, &queue)
         let checked = (0...Queue.overtakingLimit).map { _ in
             enqueue(honest, &queue)
-            defer { queue.finish(from: address(honest), failed: false) }
+            defer { queue.endLogin(from: address(honest), failed: false) }
             return queue.next()
         }
         #expect(checked.last == 1)
@@ -46,7 +46,7 @@ struct LoginQueueTests {
         for _ in 0..<Queue.capacityOfAddress { enqueue(1, &queue) }
         #expect(queue.next() == 1)
         #expect(!queue.hasRoom(for: address(1)) && queue.hasRoom(for: address(2)))
-        queue.finish(from: address(1), failed: false)
+        queue.endLogin(from: address(1), failed: false)
         #expect(queue.hasRoom(for: address(1)))
     }
 
@@ -72,7 +72,7 @@ struct LoginQueueTests {
             #expect(abandoned == [1])
         } else {
             #expect(queue.next() == 1)
-            queue.finish(from: address(1), failed: true)
+            queue.endLogin(from: address(1), failed: true)
         }
         #expect(queue.next() == nil)
 
@@ -80,7 +80,7 @@ struct LoginQueueTests {
         for _ in 0..<5 {
             enqueue(honest, &queue)
             #expect(queue.next() == honest)
-            queue.finish(from: address(honest), failed: false)
+            queue.endLogin(from: address(honest), failed: false)
         }
         enqueue(honest, &queue, at: .zero + LoginThrottle.failureLifetime * 2)
         #expect(queue.next() == 1)

@@ -109,7 +109,7 @@ struct ConsumerGroup {
         var load = 0
         var isPaused = false
 
-        var isResting: Bool { isPaused || load >= limit }
+        var isUnavailable: Bool { isPaused || load >= limit }
     }
 
     init(_ key: ConsumerKey) { self.key = key }
@@ -181,7 +181,7 @@ struct ConsumerGroup {
         if name == nil, tried > 0 {
             name =
                 members.first { name, member in
-                    !loads[name]!.isResting && !nodes.contains(member.address.origin.node)
+                    !loads[name]!.isUnavailable && !nodes.contains(member.address.origin.node)
                         && isAllowed(member.principal)
                 }?.key
         }
@@ -213,7 +213,7 @@ struct ConsumerGroup {
 
     /// Whether at least one member has room for a message and satisfies `isIncluded`.
     func hasFreeMember(avoiding nodes: Set<NodeID>, where isIncluded: (SharingMember) -> Bool) -> Bool {
-        members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
+        members.contains { !loads[$0]!.isUnavailable && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
 
     /// Makes a topic wait until a member has room for one of its messages. Only members that pass `isAllowed` count.
@@ -244,7 +244,7 @@ struct ConsumerGroup {
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {
-            guard let topic = waiting[member.rights]?.first(where: { _ in true }), !loads[name]!.isResting,
+            guard let topic = waiting[member.rights]?.first(where: { _ in true }), !loads[name]!.isUnavailable,
                 !nodes.contains(member.address.origin.node), hasRoom(member.principal.user)
             else { continue }
             ready[member.rights] = topic
