@@ -39,13 +39,10 @@ package struct PublishBatch {
         entries.append(entry)
     }
 
-    /// The maximum number of requests for which an array reserves memory in advance. It avoids waste, because a batch
-    /// may turn out to be much smaller than expected.
-    package static var reservationLimit: Int { 128 }
-
-    /// Reserves memory for `count` publishes, up to ``reservationLimit``.
-    mutating func reserve(forUpTo count: Int) {
-        drafts.reserveCapacity(min(count, Self.reservationLimit))
-        entries.reserveCapacity(min(count, Self.reservationLimit))
+    /// Empties the batch, but keeps its memory for the next publishes.
+    mutating func removeAll() {
+        drafts.removeAllForReuse()
+        entries.removeAllForReuse()
+        removals = []
     }
 }

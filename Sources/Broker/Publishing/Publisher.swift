@@ -10,6 +10,8 @@ final class Publisher {
     private let presence: PresenceHandler
     private let validator: PublishValidator
     private let deliverer: Deliverer
+    /// An empty batch whose memory is ready for reuse.
+    private var spareBatch = PublishBatch()
 
     init(
         context: ShardContext, acknowledger: Acknowledger, monitoring: MonitoringHandler, retained: RetainedHandler,
@@ -23,6 +25,15 @@ final class Publisher {
         self.presence = presence
         self.validator = validator
         self.deliverer = deliverer
+    }
+
+    /// Returns an empty batch. End it with ``endBatch(_:_:)``.
+    func beginBatch() -> PublishBatch { exchange(&spareBatch, with: PublishBatch()) }
+
+    /// Sequences the rest of a batch, and keeps its memory for the next one.
+    func endBatch(_ batch: inout PublishBatch, _ turn: inout Turn) {
+        sequence(&batch, &turn)
+        swap(&batch, &spareBatch)
     }
 
     /// Checks a publish and adds it to the batch.
@@ -106,7 +117,7 @@ final class Publisher {
     /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent
     /// at once.
     func sequence(_ batch: inout PublishBatch, _ turn: inout Turn) {
-        defer { batch = PublishBatch() }
+        defer { batch.removeAll() }
         guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
         let results = batch.drafts.isEmpty ? [] : context.ledger.publish(batch.drafts)
         precondition(results.count == batch.drafts.count, "a sequencer answers every draft")

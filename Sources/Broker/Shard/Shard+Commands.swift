@@ -24,7 +24,7 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         context.applyTopicChanges(&turn)
-        var publishes = PublishBatch()
+        var publishes = publisher.beginBatch()
         var count = 0
         var hasToken = false
         // Most requests are publishes that can run at once. Read only their fields, because copying a whole request
@@ -37,7 +37,6 @@ extension Shard {
                 continue
             }
             if case .publish(let publish) = command {
-                if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
                 // A publish needs no preparation if its topic is known and there is no delivery backlog.
                 if !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
                     count += 1
@@ -67,7 +66,7 @@ extension Shard {
                 perform(request, sessionIndex, &turn)
             }
         }
-        publisher.sequence(&publishes, &turn)
+        publisher.endBatch(&publishes, &turn)
         return count
     }
 

@@ -201,13 +201,17 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Submits the requests, or queues them behind the postponed ones.
     private func submit(_ requests: inout [(connection: ConnectionID, request: Request)], mayPostpone: Bool = false) {
         guard !requests.isEmpty, stage == .open else { return }
+        executeOrQueue(requests, mayPostpone: mayPostpone)
+        requests.removeAllForReuse()
+    }
+
+    private func executeOrQueue(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
         if input.hasPostponedRequests {
             input.postpone(requests: requests.map(Postponed.request))
         } else {
             execute(requests, arrival: .max, mayPostpone: mayPostpone)
             if input.hasPostponedRequests { scheduleTurn() }
         }
-        requests = []
     }
 
     /// Submits any requests that are still in `requests` after a chunk of input has been decoded. Some client messages,
@@ -241,8 +245,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
         guard stage == .open else { return super.submitDialectRequests(requests) }
-        var requests = requests
-        submit(&requests, mayPostpone: true)
+        if !requests.isEmpty { executeOrQueue(requests, mayPostpone: true) }
     }
 
     override func replacePostponedRequests(_ transform: (Request) -> Request) {

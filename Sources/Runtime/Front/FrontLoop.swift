@@ -4,6 +4,7 @@ import Dialects
 import Logging
 import Model
 import NIOCore
+import WebSocket
 
 /// Serves the clients of one event loop. It owns their connections, the loop's part of the broker (the *shard*), and
 /// the lists of live subscribers (the ``Hub``). Confined to the loop, so it needs no locks.
@@ -42,6 +43,10 @@ package final class FrontLoop {
     let headTimeouts: HeadTimeouts
     let handshakes: HandshakeScheduler
     let input: InputScheduler
+    /// The arrays into which this loop's WebSocket connections decode their input.
+    var scratch = (
+        events: ScratchArray<MessageEvent>(), requests: ScratchArray<(connection: ConnectionID, request: Request)>()
+    )
 
     /// The running queries of this loop's sessions.
     var queries: [QueryID: any QueryHandle] = [:]
@@ -717,9 +722,6 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// The `effects` array is reused unless its capacity has grown beyond this limit.
-    private static let keptEffects = 256
-
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
     private func executeEffects() {
         guard !isExecuting else { return }
@@ -730,8 +732,8 @@ package final class FrontLoop {
                 swap(&batch, &effects)
                 // Reading an effect would copy it. So move it out, and leave one without a payload in its place.
                 for index in batch.indices { execute(exchange(&batch[index], with: .confirmSending)) }
-                guard effects.isEmpty, batch.capacity <= Self.keptEffects else { continue }
-                batch.removeAll(keepingCapacity: true)
+                guard effects.isEmpty else { continue }
+                batch.removeAllForReuse()
                 swap(&batch, &effects)
             }
             if shard.awaitsStorage { shard.durable(through: port.storage.awaitMore(), into: &effects) }

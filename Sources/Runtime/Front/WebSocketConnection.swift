@@ -56,9 +56,8 @@ final class WebSocketConnection: DuplexConnection {
         // Treat buffered input as a sign that the client is alive. The client may already have answered a ping, and its
         // pong may be further back in the buffer.
         unansweredPings = 0
-        var events: [MessageEvent] = []
-        // This estimate assumes about 100 bytes for each request.
-        events.reserveCapacity(min(bytes.count / 100, PublishBatch.reservationLimit))
+        var events = loop.scratch.events.borrow()
+        defer { loop.scratch.events.recycle(&events) }
         do throws(ProtocolViolation) {
             let count = try assembler.receive(
                 bytes, pausingAfter: Self.bytesAtOnce, inputLimit: Self.bytesAtOnce, eventLimit: eventsAtOnce,
@@ -110,8 +109,8 @@ final class WebSocketConnection: DuplexConnection {
     private func dispatch(_ events: [MessageEvent]) {
         guard connection != nil else { return }
         var (noOps, size) = (NoOpMessages(), 0)
-        var requests: [(connection: ConnectionID, request: Request)] = []
-        requests.reserveCapacity(min(events.count, PublishBatch.reservationLimit))
+        var requests = loop.scratch.requests.borrow()
+        defer { loop.scratch.requests.recycle(&requests) }
         // Collect all pongs in one buffer. One read can contain thousands of pings, and a separate buffer for each pong
         // would need a lot of memory.
         var pongs: [UInt8] = []
