@@ -9,7 +9,9 @@ import Synchronization
 /// 2. Create the control plane.
 /// 3. Call ``connect(log:control:)``. Do this before the ledger sequences any record.
 final class LogAndControlQueues: RecordQueues {
-    private let readers = AtomicLazyReference<Readers>()
+    /// Set once, and retained until `deinit`. `AtomicLazyReference` does the same, but each of its loads takes about
+    /// 650 instructions in Swift 6.3, because it looks up type metadata.
+    private let storedReaders = Atomic<Unmanaged<Readers>?>(nil)
     private let mustWakeLog = Atomic(false)
     private let mustWakeControl = Atomic(false)
 
@@ -23,19 +25,24 @@ final class LogAndControlQueues: RecordQueues {
         }
     }
 
+    deinit { storedReaders.load(ordering: .acquiring)?.release() }
+
     func connect(log: LogThread, control: ControlDriver) {
-        _ = readers.storeIfNil(Readers(log: log, control: control))
+        let previous = storedReaders.exchange(.passRetained(Readers(log: log, control: control)), ordering: .releasing)
+        precondition(previous == nil, "connect must be called only once")
     }
 
+    private var readers: Readers? { storedReaders.load(ordering: .acquiring)?.takeUnretainedValue() }
+
     var trouble: String? {
-        guard let readers = readers.load() else { return nil }
+        guard let readers else { return nil }
         if !readers.log.hasRoom { return "too many messages wait for this node's disk: try again soon" }
         if !readers.control.hasRoom { return "too many messages wait to be replicated by this node: try again soon" }
         return nil
     }
 
     func enqueue(_ batch: [Sequenced]) {
-        guard let readers = readers.load() else {
+        guard let readers else {
             preconditionFailure("connect must be called before anything is sequenced")
         }
         let bytes = LogLoop.cost(of: batch)
@@ -46,7 +53,7 @@ final class LogAndControlQueues: RecordQueues {
     }
 
     func wakeReaders(defersLog: Bool) {
-        if !defersLog, mustWakeLog.exchange(false, ordering: .acquiring) { readers.load()?.log.wake() }
-        if mustWakeControl.exchange(false, ordering: .acquiring) { readers.load()?.control.wake() }
+        if !defersLog, mustWakeLog.exchange(false, ordering: .acquiring) { readers?.log.wake() }
+        if mustWakeControl.exchange(false, ordering: .acquiring) { readers?.control.wake() }
     }
 }
