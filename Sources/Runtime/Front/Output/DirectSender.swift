@@ -47,34 +47,24 @@ final class DirectSender {
     ) -> (sent: UInt64, rest: [(ConnectionID, DirectSendOutcome?)]) {
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         var sent: UInt64 = 0
-        members.connections.withUnsafeBufferPointer { connections in
-            members.forms.withUnsafeBufferPointer { forms in
-                descriptors.withUnsafeBufferPointer { descriptors in
-                    func record(_ index: Int, _ outcome: DirectSendOutcome) {
-                        if case .taken(bytes.count) = outcome {
-                            sent += 1
-                        } else {
-                            rest.append((connections[index], outcome))
-                        }
-                    }
-                    for index in 0..<connections.count where forms[index] == form {
-                        guard batches.endWait(of: connections[index], for: list) else { continue }
-                        let descriptor = descriptors[Int(connections[index].index)]
-                        guard descriptor != Self.noDirectSend else {
-                            rest.append((connections[index], nil))
-                            continue
-                        }
-                        guard let ring else {
-                            record(index, sendDirectly(bytes, to: descriptor))
-                            continue
-                        }
-                        ring.add(descriptor, tag: index)
-                        if ring.isFull { ring.send(bytes, outcome: record) }
-                    }
-                    ring?.send(bytes, outcome: record)
-                }
+        let (connections, forms) = (members.connections, members.forms)
+        func record(_ index: Int, _ outcome: DirectSendOutcome) {
+            if case .taken(bytes.count) = outcome { sent += 1 } else { rest.append((connections[index], outcome)) }
+        }
+        let ring = ring
+        for index in connections.indices where forms[index] == form {
+            guard batches.endWait(of: connections[index], for: list) else { continue }
+            let descriptor = descriptors[Int(connections[index].index)]
+            if descriptor == Self.noDirectSend {
+                rest.append((connections[index], nil))
+            } else if let ring {
+                ring.add(descriptor, tag: index)
+                if ring.isFull { ring.send(bytes, outcome: record) }
+            } else {
+                record(index, sendDirectly(bytes, to: descriptor))
             }
         }
+        ring?.send(bytes, outcome: record)
         return (sent, rest)
     }
 }

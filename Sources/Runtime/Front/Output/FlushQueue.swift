@@ -1,8 +1,11 @@
+import DequeModule
+
 /// The connections of one loop that have unsent frames in their own output queues. The next flush sends those frames.
 struct FlushQueue {
     /// Whether the next flush is already scheduled.
     private(set) var isScheduled = false
-    private var connections: [ClientConnection] = []
+    /// Holds each connection at most once. It keeps its capacity, as the loop's other tables of connections do.
+    private var connections = Deque<ClientConnection>()
 
     mutating func append(_ connection: ClientConnection) { connections.append(connection) }
 
@@ -12,5 +15,7 @@ struct FlushQueue {
     /// Records that the scheduled flush has started. Output after this call needs another flush.
     mutating func flushStarted() { isScheduled = false }
 
-    mutating func removeAll() -> [ClientConnection] { exchange(&connections, with: []) }
+    var count: Int { connections.count }
+
+    mutating func removeFirst() -> ClientConnection { connections.removeFirst() }
 }

@@ -65,8 +65,9 @@ extension FrontLoop {
         // A write to one connection can have side effects, such as an ack to another connection. Defer them until
         // everything is sent. Otherwise, the ack could land in the middle of a partly sent frame.
         deferringEffects {
-            for list in batches.removeOpened() { sendBatch(of: list) }
-            for connection in flushQueue.removeAll() { connection.flush() }
+            while let list = batches.nextOpened() { sendBatch(of: list) }
+            // A flush can queue a connection again. That output waits for the next flush.
+            for _ in 0..<flushQueue.count { flushQueue.removeFirst().flush() }
             endTurn()
         }
     }
@@ -74,7 +75,13 @@ extension FrontLoop {
     /// Sends the shared batch of a subscriber list to the connections that are waiting for it. If a connection has no
     /// other queued output, the batch goes directly to its socket.
     func sendBatch(of list: ListID) {
-        guard let batch = batches.close(list), let members = hub.members(of: list) else { return }
+        guard let batch = batches.close(list) else { return }
+        send(batch, to: list)
+        batches.recycle(consume batch)
+    }
+
+    private func send(_ batch: SharedBatch, to list: ListID) {
+        guard let members = hub.members(of: list) else { return }
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         for form in members.formsInUse {
             guard let frames = batch.bytes(in: form) else { continue }

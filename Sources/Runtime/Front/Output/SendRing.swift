@@ -16,9 +16,8 @@ package final class SendRing {
     private let completions = UnsafeMutablePointer<UnsafeMutablePointer<io_uring_cqe>?>.allocate(capacity: capacity)
     /// The sockets for the next ``send(_:outcome:)``, each with the tag that the caller gave it. When io_uring has
     /// reported the outcome for a socket, its descriptor is set to -1.
-    ///
-    /// Swift's exclusivity checks are off, because each delivery would need several. No access spans a call.
-    @exclusivity(unchecked) private var queued: [(descriptor: CInt, tag: Int)] = []
+    private let queued = UnsafeMutablePointer<(descriptor: CInt, tag: Int)>.allocate(capacity: capacity)
+    private var queuedCount = 0
     /// Whether io_uring is no longer in use. If true, each socket is written with a separate `send(2)`.
     private var isClosed = false
 
@@ -26,7 +25,6 @@ package final class SendRing {
     package init?() {
         ring.initialize(to: io_uring())
         completions.initialize(repeating: nil, count: Self.capacity)
-        queued.reserveCapacity(Self.capacity)
         guard Self.open(ring) else {
             isClosed = true
             return nil
@@ -37,6 +35,7 @@ package final class SendRing {
         if !isClosed { io_uring_queue_exit(ring) }
         ring.deallocate()
         completions.deallocate()
+        queued.deallocate()
     }
 
     private static func open(_ ring: UnsafeMutablePointer<io_uring>) -> Bool {
@@ -57,33 +56,37 @@ package final class SendRing {
     }
 
     /// Whether ``send(_:outcome:)`` must be called before another socket can be added.
-    package var isFull: Bool { queued.count == Self.capacity }
+    package var isFull: Bool { queuedCount == Self.capacity }
 
     /// Adds a socket for the next ``send(_:outcome:)``.
     ///
     /// - Parameter tag: passed to `outcome`.
-    package func add(_ descriptor: CInt, tag: Int) { queued.append((descriptor, tag)) }
+    package func add(_ descriptor: CInt, tag: Int) {
+        precondition(!isFull, "a full ring must be sent first")
+        queued[queuedCount] = (descriptor, tag)
+        queuedCount += 1
+    }
 
     /// Sends the bytes to all added sockets, and reports the outcome for each.
     package func send(_ bytes: UnsafeRawBufferPointer, outcome: (_ tag: Int, DirectSendOutcome) -> Void) {
-        if queued.count > 1, !isClosed { sendTogether(bytes, outcome) }
-        for socket in queued where socket.descriptor >= 0 {
+        if queuedCount > 1, !isClosed { sendTogether(bytes, outcome) }
+        for socket in UnsafeBufferPointer(start: queued, count: queuedCount) where socket.descriptor >= 0 {
             outcome(socket.tag, sendDirectly(bytes, to: socket.descriptor))
         }
-        queued.removeAll(keepingCapacity: true)
+        queuedCount = 0
     }
 
     /// Sends to all queued sockets with one io_uring call. If the kernel does not process a socket, the socket's
     /// descriptor stays in `queued`, and the caller falls back to `send(2)` for it.
     private func sendTogether(_ bytes: UnsafeRawBufferPointer, _ outcome: (Int, DirectSendOutcome) -> Void) {
-        for (index, socket) in queued.enumerated() {
+        for index in 0..<queuedCount {
             guard let entry = io_uring_get_sqe(ring) else {
                 preconditionFailure("the ring has an entry for each queued socket")
             }
-            io_uring_prep_send(entry, socket.descriptor, bytes.baseAddress, bytes.count, sendFlags)
+            io_uring_prep_send(entry, queued[index].descriptor, bytes.baseAddress, bytes.count, sendFlags)
             io_uring_sqe_set_data64(entry, UInt64(index))
         }
-        var left = queued.count
+        var left = queuedCount
         while left > 0 {
             let result = io_uring_submit_and_wait(ring, UInt32(left))
             let count = Int(io_uring_peek_batch_cqe(ring, completions, UInt32(Self.capacity)))

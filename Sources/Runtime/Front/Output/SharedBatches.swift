@@ -1,4 +1,5 @@
 import Broker
+import DequeModule
 
 /// The output batches that one event loop has not sent yet. Each subscriber list (see ``Hub``) has at most one.
 ///
@@ -10,10 +11,15 @@ import Broker
 /// To keep the order, the loop first copies the batch's frames into the private queue, and then adds the new frame. The
 /// connection no longer shares the batch after that: it is *excluded*.
 struct SharedBatches {
+    /// The maximum number of batches that are kept for reuse. Further ones are freed.
+    private static var spareLimit: Int { 64 }
+
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
     /// The subscriber lists for which a batch was started since the last flush, oldest first.
-    private var opened: [ListID] = []
+    private var opened = Deque<ListID>()
+    /// Empty batches for reuse.
+    private var spare: [SharedBatch] = []
     /// For each connection, the subscriber list whose batch the connection will receive at the next flush; nil if there
     /// is none.
     private var awaited: [ListID?] = []
@@ -23,7 +29,7 @@ struct SharedBatches {
 
     mutating func open(_ list: ListID) -> SharedBatch {
         while batches.count <= Int(list.index) { batches.append(nil) }
-        let batch = SharedBatch()
+        let batch = spare.popLast() ?? SharedBatch()
         batches[Int(list.index)] = batch
         opened.append(list)
         return batch
@@ -34,11 +40,15 @@ struct SharedBatches {
         Int(list.index) < batches.count ? batches[Int(list.index)].take() : nil
     }
 
-    /// Returns the subscriber lists that got a new batch since the last call.
-    mutating func removeOpened() -> [ListID] {
-        defer { opened = [] }
-        return opened
+    /// Keeps a closed batch for reuse, unless other code still refers to it.
+    mutating func recycle(_ batch: consuming SharedBatch) {
+        guard spare.count < Self.spareLimit, isKnownUniquelyReferenced(&batch) else { return }
+        batch.removeAll()
+        spare.append(batch)
     }
+
+    /// Removes and returns the oldest subscriber list that got a new batch.
+    mutating func nextOpened() -> ListID? { opened.popFirst() }
 
     /// The subscriber list whose batch will be sent to `connection` at the next flush, if any.
     subscript(awaitedBy connection: ConnectionID) -> ListID? {
@@ -52,7 +62,7 @@ struct SharedBatches {
     /// If `connection` waits for the batch of `list`, ends the wait and returns true.
     mutating func endWait(of connection: ConnectionID, for list: ListID) -> Bool {
         let index = Int(connection.index)
-        guard index < awaited.count, awaited[index] == list else { return false }
+        guard index < awaited.count, awaited[index]?.index == list.index else { return false }
         awaited[index] = nil
         return true
     }
@@ -98,4 +108,6 @@ final class SharedBatch {
     func exclude(_ connection: ConnectionID) { excluded.insert(connection) }
 
     func forget(_ connection: ConnectionID) { excluded.remove(connection) }
+
+    fileprivate func removeAll() { (frameCount, byteCount, first, others, excluded) = (0, 0, nil, [], []) }
 }
