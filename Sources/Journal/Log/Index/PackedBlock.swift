@@ -22,20 +22,27 @@ package struct PackedBlock: Sendable {
     private var rowWidth: UInt16 = 0
     private var words: [UInt64] = []
 
-    init(_ rows: ArraySlice<some Packable>) {
+    /// - Parameter earlier: rows of another block, which come before `rows` in the new block.
+    init(_ rows: ArraySlice<some Packable>, after earlier: (block: PackedBlock, rows: Range<Int>)? = nil) {
         lowest = Packable.Columns(repeating: .max)
-        let count = rows.count
+        let earlierCount = earlier?.rows.count ?? 0
+        let count = earlierCount + rows.count
         withUnsafeTemporaryAllocation(of: UInt64.self, capacity: lowest.count * count) { table in
             // Store the numbers column by column, so that each of the following loops is short and simple.
+            if let earlier { earlier.block.unpack(earlier.rows, into: table, columnLength: count) }
             for (index, row) in rows.enumerated() {
                 let columns = row.columns
-                for column in columns.indices { table[column &* count &+ index] = columns[column] }
+                for column in columns.indices { table[column &* count &+ earlierCount &+ index] = columns[column] }
             }
             func numbers(in column: Int) -> UnsafeBufferPointer<UInt64> {
                 UnsafeBufferPointer(rebasing: table[column * count..<(column + 1) * count])
             }
             for column in widths.indices {
-                let (low, high) = (numbers(in: column).reduce(.max, min), numbers(in: column).reduce(0, max))
+                var (low, high) = (UInt64.max, UInt64.min)
+                for number in numbers(in: column) {
+                    if number < low { low = number }
+                    if number > high { high = number }
+                }
                 lowest[column] = low
                 widths[column] = UInt8(UInt64.bitWidth - (high &- low).leadingZeroBitCount)
                 rowWidth += UInt16(widths[column])
@@ -47,6 +54,19 @@ package struct PackedBlock: Sendable {
                 insert(numbers(in: column), above: lowest[column], from: start)
                 start += Int(widths[column])
             }
+        }
+    }
+
+    /// Writes the numbers of some rows to the start of each column of `table`.
+    private func unpack(_ rows: Range<Int>, into table: UnsafeMutableBufferPointer<UInt64>, columnLength: Int) {
+        let step = Int(rowWidth)
+        var start = rows.lowerBound * step
+        for column in widths.indices {
+            let (lowest, mask, first) = (lowest[column], mask(column), column * columnLength)
+            for index in 0..<rows.count {
+                table[first &+ index] = mask == 0 ? lowest : lowest &+ (bits(from: start &+ index &* step) & mask)
+            }
+            start += Int(widths[column])
         }
     }
 
@@ -103,8 +123,11 @@ package struct PackedBlock: Sendable {
     }
 
     private func number(in column: Int, at bit: Int) -> UInt64 {
-        lowest[column] &+ (UInt64(truncatingIfNeeded: pair(at: bit >> 6) &>> UInt128(bit & 63)) & mask(column))
+        lowest[column] &+ (bits(from: bit) & mask(column))
     }
+
+    @inline(__always)
+    private func bits(from bit: Int) -> UInt64 { UInt64(truncatingIfNeeded: pair(at: bit >> 6) &>> UInt128(bit & 63)) }
 
     private func pair(at word: Int) -> UInt128 { UInt128(words[word]) | UInt128(words[word + 1]) &<< 64 }
 

@@ -134,14 +134,16 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     private mutating func packTail(keepingRest: Bool) {
         guard !tail.isEmpty else { return }
         var rest = ArraySlice(tail)
+        var earlier: (block: PackedBlock, rows: Range<Int>)?
         if let last = blocks.last, last.numbers.count < Self.blockSize {
             let kept = last.numbers.clamped(to: packed).count
-            rest = Self.unpack(blocks.removeLast()).suffix(kept) + rest
+            earlier = (blocks.removeLast().rows, (0..<last.numbers.count).suffix(kept))
             packed = packed.dropLast(kept)
         }
         repeat {
-            let rows = rest.prefix(Self.blockSize)
-            append(PackedBlock(rows), count: rows.count)
+            let earlierCount = earlier?.rows.count ?? 0
+            let rows = rest.prefix(Self.blockSize - earlierCount)
+            append(PackedBlock(rows, after: earlier.take()), count: earlierCount + rows.count)
             rest = rest.dropFirst(rows.count)
         } while !rest.isEmpty && !keepingRest
         tail = SmallArray(rest)
