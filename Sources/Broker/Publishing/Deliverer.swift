@@ -21,7 +21,8 @@ final class Deliverer: RecordDeliverer {
     private let topicUpdater: TopicUpdater
     private let subscriptionLifecycle: SubscriptionLifecycle
     private var lag: DeliveryLag
-    private var backlog: DeliveryBacklog
+    /// Swift's exclusivity checks are off. The backlog calls no other code, so accesses never overlap.
+    @exclusivity(unchecked) private var backlog: DeliveryBacklog
     private let fence: DeliveryFence
     /// The local sequence number of the last record that the oldest waiting input needs. See ``WaitingInputs``.
     private var inputLimit = UInt64.max
@@ -93,7 +94,7 @@ final class Deliverer: RecordDeliverer {
         var next = backlog.start
         let costlyChecks = context.settings.lag.costlyChecks
         while next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last {
-            let item = batch[next]
+            var item = batch[next]
             next += 1
             guard item.sequence > context.topics.deliveredThrough else { continue }
             context.topics.deliveredThrough = item.sequence
@@ -102,7 +103,7 @@ final class Deliverer: RecordDeliverer {
                 context.topics[topic].definition.generation == message.generation
             else { continue }
             let deliveredBefore = context.counters[.delivered]
-            let checks = deliver(item, message, topic, &turn)
+            let checks = deliver(&item, message, topic, &turn)
             if checks >= costlyChecks, next < batch.count || backlog.hasMoreInMailbox {
                 let deliveries = Int(clamping: context.counters[.delivered] - deliveredBefore)
                 limitLag(after: item.sequence, message, topic, checks: checks, deliveries: deliveries, &turn)
@@ -144,13 +145,13 @@ final class Deliverer: RecordDeliverer {
     }
 
     /// Delivers one message, and returns how many subscriptions or conditions it has checked one by one. A slow
-    /// check counts as several.
-    private func deliver(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
+    /// check counts as several. If the topic's messages are numbered, `item` gets its number.
+    private func deliver(_ item: inout Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
         guard message.offset > head else { return 0 }
         subscriptionLifecycle.enforceChangedRights(in: topic, &turn)
-        let item = context.topics[topic].isNumbered ? numbering.numbered(item, message, topic, &turn) : item
+        if context.topics[topic].isNumbered { item = numbering.numbered(item, message, topic, &turn) }
         if monitoring.isTracing { monitoring.trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
         if message.row?.readers != nil { feeds.restrict(topic, &turn) }
@@ -175,7 +176,7 @@ final class Deliverer: RecordDeliverer {
             context.counters.latencies.noteDelivery(
                 of: item.record, isOwn: isOwn, to: context.counters[.delivered] - deliveredBefore)
         }
-        if let list = context.topics[topic].list {
+        if let list = context.topics.list(of: topic) {
             if item.isSilent {
                 context.topics[topic].silent.advance(partition, to: message.offset)
             } else {

@@ -154,6 +154,10 @@ package struct Topics {
 
     // MARK: Receivers
 
+    /// Returns ``TopicState/list``, for code that runs for every message. With `if let`, the subscript would allocate
+    /// memory (Swift 6.3). See ``indexWithoutCopying(of:)`` for why this method is `mutating`.
+    mutating func list(of topic: TopicIndex) -> ListID? { states[topic.rawValue]!.list }
+
     /// Registers a subscriber that has no filters and gets every new message of the topic.
     ///
     /// - Returns: the id of the topic's list of such subscribers.
