@@ -129,7 +129,7 @@ package struct MessageIndex: Sendable {
     /// on disk.
     mutating func dropFirstArrived(into dropped: inout DeadBytes) -> Int {
         guard let number = firstArrived() else { return 0 }
-        let entry = partitions[number].removeFirst()
+        let entry = partitions.update(at: number) { $0.removeFirst() }
         forget(entry)
         dropped.add(entry)
         var cost = 0
@@ -162,6 +162,9 @@ package struct MessageIndex: Sendable {
     }
 
     /// Adds a message to the index after it was appended to the log. Returns false if it is already in the index.
+    ///
+    /// Inlining this method would make its caller allocate memory for each message (Swift 6.3).
+    @inline(never)
     package mutating func append(
         _ message: Message, of record: Record, sequence: UInt64, segment: UInt32, position: Int, size: Int,
         holeAfter: UInt64?
@@ -169,7 +172,7 @@ package struct MessageIndex: Sendable {
         let number = number(of: record.partition(of: message))
         let entry = Entry(
             message, of: record, sequence: sequence, segment: segment, position: position, size: size)
-        guard partitions[number].append(entry, holeAfter: holeAfter) else { return false }
+        guard partitions.update(at: number, { $0.append(entry, holeAfter: holeAfter) }) else { return false }
         count(entry, message, of: record, in: number)
         return true
     }
@@ -189,7 +192,7 @@ package struct MessageIndex: Sendable {
             let entry = Entry(
                 burst[index].record.message!, of: burst[index].record, sequence: frame.sequence, segment: segment,
                 position: base + frame.position, size: frame.size)
-            guard partitions[number].append(entry, holeAfter: nil) else { continue }
+            guard partitions.update(at: number, { $0.append(entry, holeAfter: nil) }) else { continue }
             count += 1
             bytes += UInt64(entry.payloadSize)
             added += frame.size

@@ -23,6 +23,13 @@ struct SmallArray<Element: Sendable>: RandomAccessCollection, Sendable {
         }
     }
 
+    /// Changes an element in place. The subscript can do so too, but allocates memory each time, because the compiler
+    /// cannot inline an accessor that yields in two places.
+    @inline(__always)
+    mutating func update<Result>(at index: Int, _ change: (inout Element) -> Result) -> Result {
+        index == 0 ? change(&first!) : change(&others[index - 1])
+    }
+
     mutating func append(_ element: Element) {
         if isEmpty { first = element } else { others.append(element) }
     }
