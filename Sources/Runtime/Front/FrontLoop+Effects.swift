@@ -17,18 +17,13 @@ extension FrontLoop {
         case .fanOutCursor(let list, let topic, let cursor): notify(.cursor(topic, cursor), list)
         case .verify(let connection, let reference, let token):
             verified(connection, reference, authentication.principal(forLaterToken: token, at: settings.clock().wall))
-        case .read(let id, let read):
-            enqueue(id, as: .logRead) { [unowned self] in startRead(id, read) }
-        case .describe(let id, let topic):
-            enqueue(id, as: .description) { [services, port] in
-                services.describe(topic) { result in port.run { $0.described(id, result) } }
-            }
+        case .read(let id, let read): reads.readPage(id, read, on: self)
+        case .describe(let id, let topic): reads.describe(id, topic, on: self)
         case .query(let id, let task):
-            let owner = QuotaOwner(user: task.user, address: address(of: task.connection))
-            queries[id] = services.query(task, for: owner) { [port] result in port.run { $0.queried(id, result) } }
-        case .resumeQuery(let id): queries[id]?.resume()
-        case .cancelQuery(let id): queries.removeValue(forKey: id)?.cancel()
-        case .report(let id): requestReport(id)
+            queries.start(id, task, for: QuotaOwner(user: task.user, address: address(of: task.connection)), on: self)
+        case .resumeQuery(let id): queries.resume(id)
+        case .cancelQuery(let id): queries.cancel(id)
+        case .report(let id): reads.requestReport(id, on: self)
         case .interest(let id, let added, let removed):
             services.announceInterest(loop: index, added: added, removed: removed) { [port] in
                 port.run { $0.interestConfirmed(id) }
@@ -36,14 +31,9 @@ extension FrontLoop {
         case .announce(let changes): services.announce(changes)
         case .confirmAnnouncements(let id):
             services.confirmAnnouncements(loop: index) { [port] in port.run { $0.interestConfirmed(id) } }
-        case .peerMessage(let peerMessage, let node, let loop): sendPeerMessage(peerMessage, to: node, loop: loop)
-        case .confirmSending: services.afterSending { [port] in port.run { $0.sendingConfirmed() } }
-        case .presence(let id, let topic, let limit):
-            enqueue(id, as: .presenceList) { [services, port] in
-                services.presence(of: topic, limit: limit) { result in
-                    port.run { $0.presenceListed(id, of: topic, result) }
-                }
-            }
+        case .peerMessage(let message, let node, let loop): peerMessages.send(message, to: node, loop: loop, from: self)
+        case .confirmSending: services.afterSending { [port] in port.run { $0.peerMessages.sendingConfirmed(on: $0) } }
+        case .presence(let id, let topic, let limit): reads.listPresence(id, of: topic, limit: limit, on: self)
         case .hold(let connection): client(connection)?.pauseReading()
         case .release(let connection): client(connection)?.resumeReading()
         case .record(let action, let user, let connection):
@@ -55,26 +45,6 @@ extension FrontLoop {
         case .close(let connection, let code, let reason): close(connection, code, reason)
         case .evict(let connection): evictSoon(connection)
         case .freeIndex(let connection): freeIndex(of: connection)
-        }
-    }
-
-    private func sendPeerMessage(_ message: PeerMessage, to node: NodeID, loop: Int) {
-        if case .reply(_, let payload, _, _) = message { queuedReplies.add(payload) }
-        guard node == ledger.origin.node || outgoingPayloads.admit(message, to: node) else {
-            return port.run { $0.returnUndelivered(message, refusedFor: node) }
-        }
-        services.send(message, to: node, loop: loop, from: index)
-        confirmOutgoingPayloads()
-    }
-
-    /// Asks the control plane to confirm that it has handled this loop's messages, if enough of them are unconfirmed.
-    private func confirmOutgoingPayloads() {
-        guard outgoingPayloads.startConfirmationIfDue() else { return }
-        services.afterSending { [port] in
-            port.run { loop in
-                loop.outgoingPayloads.confirmationArrived()
-                loop.confirmOutgoingPayloads()
-            }
         }
     }
 
@@ -95,10 +65,12 @@ extension FrontLoop {
         case .presence, .presenceCount:
             // Only GraphQL watches presence in additional sessions (branches). Such a session ends with its
             // subscription, so a postponed notice cannot reach a client that has unsubscribed.
-            if case .branch = sessions.owner(of: connection) { return postponePresence(notice, for: connection) }
+            if case .branch = sessions.owner(of: connection) {
+                return presence.postpone(notice, for: connection, on: self)
+            }
         case .subscriptionEnded:
             // If the client is congested, this notice waits in its backlog, and the session lives on until then.
-            if case .branch = sessions.owner(of: connection) { dropPostponedPresence(for: connection) }
+            if case .branch = sessions.owner(of: connection) { presence.dropNotices(for: connection) }
         default: break
         }
         notifyNow(notice, connection)

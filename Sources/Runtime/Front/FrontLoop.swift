@@ -1,5 +1,4 @@
 import Broker
-import DequeModule
 import Dialects
 import Logging
 import Model
@@ -12,6 +11,9 @@ import WebSocket
 /// The loop passes requests, records and answers to the shard. The shard returns *effects*, which describe the I/O to
 /// do, and the loop performs them in order. If an effect closes a connection or makes it congested, the loop tells the
 /// shard. The shard may then return more effects, which the loop adds to the end of the queue.
+///
+/// Four parts handle the work that involves other threads: ``LoopReads``, ``LoopQueries``, ``LoopPresence`` and
+/// ``LoopPeerMessages``.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -48,16 +50,15 @@ package final class FrontLoop {
         events: ScratchArray<MessageEvent>(), requests: ScratchArray<(connection: ConnectionID, request: Request)>()
     )
 
-    /// The running queries of this loop's sessions.
-    var queries: [QueryID: any QueryHandle] = [:]
+    let reads = LoopReads()
+    let queries = LoopQueries()
+    let presence = LoopPresence()
+    let peerMessages = LoopPeerMessages()
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
-    var outgoingPayloads = OutgoingPayloads()
-    private var jobs = ServiceQueues()
-    private var sharedReads = SharedReads()
-    private var sharedReport = SharedReport()
-    private let shard: Shard
+    /// Other types must use ``callShard(_:)`` for inputs that can cause effects.
+    let shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
     private var isExecuting = false
@@ -71,17 +72,8 @@ package final class FrontLoop {
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
-    /// Pages of messages from the log that are waiting to be passed to the broker. ``ServiceQueues`` limits their
-    /// total size.
-    private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
-    /// Whether the loop has already scheduled a task that passes the waiting `pages` to the broker.
-    private var arePagesDue = false
-    private var queryInbox = QueryInbox()
-    private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
-    /// The earliest time at which the loop may log another warning that `groupInbox` is full.
-    private var nextGroupInboxWarning = MonotonicTime.zero
-    private var nextBufferWarning = MonotonicTime.zero
-    private var presenceInbox = PresenceInbox()
+    /// The earliest time at which each warning may be logged again.
+    private var nextWarnings: [Warning: MonotonicTime] = [:]
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
@@ -119,7 +111,7 @@ package final class FrontLoop {
             receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence,
             hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true },
             hasPresenceBacklog: { services.hasPresenceBacklog },
-            groupInboxPositions: { [port] in port.confined?.groupInbox.positions ?? 0..<0 })
+            groupInboxPositions: { [port] in port.confined?.peerMessages.groupInboxPositions ?? 0..<0 })
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -156,6 +148,22 @@ package final class FrontLoop {
     }
 
     // MARK: Input of the shard
+
+    /// Passes an input to the shard, and then performs the resulting effects.
+    func callShard(_ input: (Shard, Now, inout [ShardEffect]) -> Void) {
+        input(shard, settings.clock(), &effects)
+        executeEffects()
+    }
+
+    /// Like ``callShard(_:)``, for one of many inputs. Returns true if the loop has used up its ``DeliveryTurn``. The
+    /// caller must then let the loop check its sockets (``LoopPause``).
+    func callShardWithinTurn(_ input: (Shard, Now, inout [ShardEffect]) -> Void) -> Bool {
+        callShard { shard, now, effects in
+            turn.startSlice(at: now.monotonic)
+            input(shard, now, &effects)
+        }
+        return turn.end(at: settings.clock().monotonic)
+    }
 
     /// Opens a session. `principal` is nil if the client has not authenticated yet.
     ///
@@ -196,7 +204,7 @@ package final class FrontLoop {
         directSender.disallow(connection)
         sessions.remove(connection)
         if !keepsIndex { sessions.freeIndex(of: connection) }
-        for id in jobs.removeWaiting(of: connection) { shard.cancelRead(id) }
+        reads.cancelWaiting(of: connection, on: self)
     }
 
     /// Frees the memory of all closed sessions without a pause. This can block the loop for seconds, so call it only
@@ -207,17 +215,6 @@ package final class FrontLoop {
 
     /// Lets a new session reuse the index of a closed one.
     func freeIndex(of connection: ConnectionID) { sessions.freeIndex(of: connection) }
-
-    /// Queues a job that runs outside the event loop, such as reading the log (see ``ServiceQueues``). If the session
-    /// that waits for the job has closed, the job is dropped. A job that is not tied to a session starts at once.
-    func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, start: @escaping () -> Void) {
-        if shard.isAbandoned(id) { return shard.cancelRead(id) }
-        guard let connection = shard.connection(awaiting: id) else { return start() }
-        guard sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
-        let job = ServiceQueues.Job(id, isForConsumer: shard.isForConsumer(id), start: start)
-        let replaced = jobs.add(job, as: kind, of: connection, root: shard.root(of: connection))
-        if let replaced { shard.cancelRead(replaced) }
-    }
 
     /// Submits all requests immediately. A request is refused if it depends on a record that the loop has not delivered
     /// yet. So use this method only for requests that depend on no record, or whose connection is closing.
@@ -276,6 +273,9 @@ package final class FrontLoop {
         polling.stop()
         shard.deliverStep(takingAtMost: .max, at: settings.clock(), into: &effects)
     }
+
+    /// If the loop is polling its mailbox, delivers the waiting messages now.
+    func deliverIfPolling() { if polling.isActive { deliver() } }
 
     /// Called when the mailbox is no longer empty.
     func mailboxFilled() {
@@ -363,7 +363,7 @@ package final class FrontLoop {
     ///     0 if the data is already limited elsewhere.
     ///   - hasOwnLimit: true if the number of such inputs is already limited elsewhere.
     @inline(__always)
-    private func afterDelivering(
+    func afterDelivering(
         through sequence: UInt64, bytes: Int = 0, hasOwnLimit: Bool = false, _ input: @escaping () -> Void
     ) {
         // A loop that keeps up needs only one step, so the input rarely has to wait.
@@ -381,7 +381,7 @@ package final class FrontLoop {
     /// Runs the closure `input` once this loop's shard is up to date with the topics. The shard must first apply every
     /// topic change that the node received before this call.
     @inline(__always)
-    private func afterTopicChanges(bytes: Int = 0, _ input: @escaping () -> Void) {
+    func afterTopicChanges(bytes: Int = 0, _ input: @escaping () -> Void) {
         afterDelivering(through: ledger.lastTopicChange, bytes: bytes, input)
     }
 
@@ -413,176 +413,11 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// Sends a read to the log, unless an equal read is in progress.
-    func startRead(_ id: ReadID, _ read: TopicRead) {
-        guard !sharedReads.join(id, read) else { return }
-        services.read(read) { [port, topic = read.topic] result in
-            port.run { loop in
-                for id in loop.sharedReads.end(id, of: topic) { loop.page(id, result) }
-            }
-        }
-    }
-
-    private func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
-        jobs.pageArrived(bytes: result.waitingBytes)
-        jobs.jobEnded(id, as: .logRead)
-        afterDelivering(through: shard.lastRecordNeeded(for: id, result)) { [self] in
-            pages.append((id, result))
-            if !arePagesDue { processPages() }
-        }
-    }
-
-    /// Passes the queued pages of log messages to the broker. Many pages can arrive at once, and filtering them can be
-    /// slow. So when the time that ``DeliveryTurn`` allows is used up, this method lets the loop check its sockets, and
-    /// continues afterwards.
-    private func processPages() {
-        arePagesDue = false
-        while let (id, result) = pages.popFirst() {
-            jobs.pageProcessed(bytes: result.waitingBytes)
-            let now = settings.clock()
-            turn.startSlice(at: now.monotonic)
-            shard.page(id, result, at: now, into: &effects)
-            executeEffects()
-            guard turn.end(at: settings.clock().monotonic) else { continue }
-            arePagesDue = true
-            pause.then { self.processPages() }
-            return
-        }
-    }
-
-    func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
-        afterTopicChanges { [self] in
-            jobs.jobEnded(id, as: .description)
-            shard.described(id, result, into: &effects)
-            executeEffects()
-        }
-    }
-
-    func queried(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
-        let bytes = (try? result.get())?.waitingBytes ?? 0
-        afterTopicChanges(bytes: bytes) { [self] in
-            queryInbox.append(result, of: id, rowBytes: bytes)
-            processQueryResults()
-        }
-    }
-
-    /// Passes the queued query results to the broker. Encoding their rows can be slow. So when the time that
-    /// ``DeliveryTurn`` allows is used up, this method lets the loop check its sockets, and continues afterwards.
-    ///
-    /// Later records may be delivered during such a pause. That is safe, because the broker checks the client's
-    /// permissions when it gets each result.
-    private func processQueryResults() {
-        while let (id, result) = queryInbox.next() {
-            turn.startSlice(at: settings.clock().monotonic)
-            processQueryResult(id, result)
-            guard turn.end(at: settings.clock().monotonic), queryInbox.startPause() else { continue }
-            pause.then {
-                self.queryInbox.endPause()
-                self.processQueryResults()
-            }
-        }
-    }
-
-    private func processQueryResult(_ id: QueryID, _ result: Result<QueryChunk, Refusal>) {
-        switch result {
-        case .success(let chunk):
-            if chunk.end != nil { queries[id] = nil }
-            shard.queried(id, chunk, at: settings.clock(), into: &effects)
-        case .failure(let refusal):
-            queries[id] = nil
-            shard.queryRefused(id, refusal, at: settings.clock(), into: &effects)
-        }
-        executeEffects()
-    }
-
-    func requestReport(_ id: ReadID) {
-        sharedReport.add(id)
-        startReportIfDue()
-    }
-
-    private func startReportIfDue() {
-        guard sharedReport.startIfDue() else { return }
-        services.report { [port] result in port.run { $0.reported(result) } }
-    }
-
-    private func reported(_ result: Result<StatusReport, Refusal>) {
-        let now = settings.clock()
-        for id in sharedReport.reportArrived() {
-            shard.reported(id, result, at: now, into: &effects)
-            executeEffects()
-        }
-        startReportIfDue()
-    }
-
     func interestConfirmed(_ id: InterestID) {
         afterDelivering(through: ledger.lastSequence) { [self] in
             shard.interestConfirmed(id, at: settings.clock(), into: &effects)
             executeEffects()
         }
-    }
-
-    /// - Parameter sequence: the node's last local sequence number when the events were sent to this loop. The events
-    ///   do not wait for later records.
-    func presenceChanged(_ events: [PresenceEvent], sentAt sequence: UInt64 = .max) {
-        webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
-        let bytes = events.reduce(0) { $0 + $1.entry.state.count }
-        afterDelivering(through: min(ledger.lastTopicChange, sequence), bytes: bytes) { [self] in
-            enqueuePresence(events)
-        }
-    }
-
-    private func enqueuePresence(_ events: [PresenceEvent]) {
-        port.presence.release(events)
-        var routing: [PresenceEvent] = []
-        for event in events {
-            switch event.key.scope.kind {
-            case .member, .subscribers, .typing: presenceInbox.append(.event(event))
-            // These events affect which client gets the next request, or the next message of a group. So apply them at
-            // once, without queueing them.
-            case .responder, .sharingConsumer, .groupMember: routing.append(event)
-            }
-        }
-        shard.presenceChanged(routing, at: settings.clock(), into: &effects)
-        executeEffects()
-        processPresence()
-        presenceInbox.compactIfLong(subscribers: shard.occupiedTopics)
-    }
-
-    /// Sends a presence notice later, so that the loop can pause between such notices. If the session ends first, the
-    /// notice is dropped.
-    func postponePresence(_ notice: Notice, for session: ConnectionID) {
-        // A timer can cause notices too, so `processPresence` may not be running.
-        if presenceInbox.postpone(notice, for: session) { port.run { $0.processPresence() } }
-    }
-
-    /// Drops the postponed presence notices of a session whose subscription has ended.
-    func dropPostponedPresence(for session: ConnectionID) { presenceInbox.dropNotices(for: session) }
-
-    private func processPresence() {
-        while true {
-            let now = settings.clock()
-            if let (notice, session) = presenceInbox.nextNotice() {
-                deferringEffects { notifyNow(notice, session) }
-            } else if let item = presenceInbox.next() {
-                switch item {
-                case .event(let event):
-                    port.typing.release(event)
-                    shard.presenceChanged([event], at: now, into: &effects)
-                case .list(let id, _, let result): shard.presenceListed(id, result, into: &effects)
-                }
-            } else {
-                break
-            }
-            let notices = effects.count
-            executeEffects()
-            let time = settings.clock().monotonic - now.monotonic
-            guard presenceInbox.count(notices: notices, sentIn: time) else { continue }
-            pause.then {
-                self.presenceInbox.endPause()
-                self.processPresence()
-            }
-        }
-        jobs.setPresenceListsPaused(!presenceInbox.hasRoomForLists)
     }
 
     /// Starts this loop's part of the broker (the shard). Call it once the loop can receive messages.
@@ -596,105 +431,6 @@ package final class FrontLoop {
         afterTopicChanges { [self] in
             shard.peersChanged(peers, at: settings.clock(), into: &effects)
             executeEffects()
-        }
-    }
-
-    /// - Parameters:
-    ///   - hasOwnLimit: true if ``RequestBacklog`` has counted the message.
-    ///   - release: frees the message's room in ``RequestBacklog`` and ``PayloadBudget``. It is called when the message
-    ///     stops waiting, so these limits also cover the time in ``WaitingInputs``.
-    func deliver(_ peerMessage: PeerMessage, hasOwnLimit: Bool = false, release: @escaping () -> Void) {
-        if polling.isActive { deliver() }
-        if case .webhooksDone(let fingerprints) = peerMessage {
-            webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
-        }
-        if peerMessage.skipsWaitingInputs {
-            release()
-            return route(peerMessage)
-        }
-        afterDelivering(through: peerMessage.lastRecordNeeded(from: ledger), hasOwnLimit: hasOwnLimit) { [self] in
-            release()
-            route(peerMessage)
-        }
-    }
-
-    private func route(_ peerMessage: PeerMessage) {
-        switch peerMessage {
-        case .consumer(.assigned), .consumer(.returned):
-            enqueueGroupMessage(peerMessage)
-            processGroupMessages()
-        default:
-            shard.route(peerMessage, at: settings.clock(), into: &effects)
-            executeEffects()
-        }
-    }
-
-    private func enqueueGroupMessage(_ message: PeerMessage) {
-        switch groupInbox.append(message) {
-        case .queued: return
-        case .declined(let answer, let node, let loop):
-            counters[.groupMessagesDeclined] += 1
-            services.send(answer, to: node, loop: loop, from: index)
-        case .dropped: counters[.groupAnswersDropped] += 1
-        }
-        let now = settings.clock().monotonic
-        guard now >= nextGroupInboxWarning else { return }
-        nextGroupInboxWarning = now + .seconds(60)
-        logger.warning(
-            "an event loop cannot keep up with its consumer groups: they will deliver some messages later or twice",
-            metadata: ["loop": "\(index)"])
-    }
-
-    /// Logs a warning that the event loop is closing connections because of its ``BufferGuard``. The warning appears at
-    /// most once a minute.
-    func warnAboutMemoryEmergency() {
-        let now = settings.clock().monotonic
-        guard now >= nextBufferWarning else { return }
-        nextBufferWarning = now + .seconds(60)
-        logger.warning(
-            "the node is far above limits.memory-bytes: it closes growing connections, and may refuse subscriptions",
-            metadata: ["loop": "\(index)"])
-    }
-
-    private func processGroupMessages() {
-        while let message = groupInbox.next() {
-            let now = settings.clock()
-            turn.startSlice(at: now.monotonic)
-            shard.route(message, at: now, into: &effects)
-            executeEffects()
-            guard groupInbox.count(isTurnOver: turn.end(at: settings.clock().monotonic)) else { continue }
-            pause.then {
-                self.groupInbox.endPause()
-                self.processGroupMessages()
-            }
-        }
-    }
-
-    func sendingConfirmed() {
-        // First tell the shard about any peer messages that could not be delivered; such notices may still be queued.
-        // Otherwise the shard could tell a client that its message was sent, although the message was lost.
-        afterDelivering(through: 0) { [self] in
-            shard.sendingConfirmed(into: &effects)
-            executeEffects()
-        }
-    }
-
-    /// Gives a message that could not be sent back to the broker.
-    ///
-    /// - Parameter node: the message's destination if ``OutgoingPayloads`` has refused the message; otherwise nil.
-    func returnUndelivered(_ peerMessage: PeerMessage, refusedFor node: NodeID? = nil) {
-        afterTopicChanges(bytes: peerMessage.payloadCount) { [self] in
-            if let node { outgoingPayloads.noteReturn(of: peerMessage, refusedFor: node) }
-            shard.lost(peerMessage, at: settings.clock(), into: &effects)
-            executeEffects()
-        }
-    }
-
-    func presenceListed(_ id: ReadID, of topic: TopicName, _ result: Result<PresenceList, Refusal>) {
-        afterTopicChanges { [self] in
-            jobs.jobEnded(id, as: .presenceList)
-            presenceInbox.append(.list(id, topic, result))
-            processPresence()
         }
     }
 
@@ -768,6 +504,24 @@ package final class FrontLoop {
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
     }
 
+    // MARK: Warnings
+
+    /// A condition that the operator should know about. The raw value is the text for the log.
+    enum Warning: String {
+        case groupInboxFull =
+            "an event loop cannot keep up with its consumer groups: they will deliver some messages later or twice"
+        case memoryEmergency =
+            "the node is far above limits.memory-bytes: it closes growing connections, and may refuse subscriptions"
+    }
+
+    /// Logs a warning, unless this loop has logged it in the last minute.
+    func warn(_ warning: Warning) {
+        let now = settings.clock().monotonic
+        guard now >= nextWarnings[warning, default: .zero] else { return }
+        nextWarnings[warning] = now + .seconds(60)
+        logger.warning("\(warning.rawValue)", metadata: ["loop": "\(index)"])
+    }
+
     // MARK: Timers
 
     private func scheduleWakeUp() {
@@ -805,7 +559,7 @@ package final class FrontLoop {
         pingRound = (pingRound + 1) % Self.pingRounds
         // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
         encoder.clearBodyCache()
-        jobs.releaseSlowReads()
+        reads.releaseSlowReads()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()
         let now = settings.clock().monotonic

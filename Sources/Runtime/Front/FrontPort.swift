@@ -101,9 +101,9 @@ package final class FrontPort: Sendable {
         presence.add(events)
         // A new member of a group must get the messages that are published after it has joined.
         guard events.contains(where: { [.groupMember, .sharingConsumer].contains($0.key.scope.kind) }) else {
-            return run { $0.presenceChanged(events) }
+            return run { $0.presence.eventsArrived(events, on: $0) }
         }
-        runBeforeNewRecords { $0.presenceChanged(events, sentAt: $1) }
+        runBeforeNewRecords { $0.presence.eventsArrived(events, sentAt: $1, on: $0) }
     }
 
     /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
@@ -118,7 +118,9 @@ package final class FrontPort: Sendable {
         case .dropped: break
         case .declined(let answer, let node, let sender): services.send(answer, to: node, loop: sender, from: index)
         case .replaced(let failure):
-            run { [requests] loop in loop.deliver(failure) { requests.release(failure: failure) } }
+            run { [requests] loop in
+                loop.peerMessages.deliver(failure, on: loop) { requests.release(failure: failure) }
+            }
         }
     }
 
@@ -126,11 +128,11 @@ package final class FrontPort: Sendable {
         switch payloads.admit(peerMessage) {
         case .admitted(.instruction(let instruction), let reserved):
             runBeforeNewRecords { [payloads] loop, _ in
-                loop.deliver(.instruction(instruction)) { payloads.release(reserved) }
+                loop.peerMessages.deliver(.instruction(instruction), on: loop) { payloads.release(reserved) }
             }
         case .admitted(let message, let reserved):
             run { [requests, payloads] loop in
-                loop.deliver(message, hasOwnLimit: kind != nil) {
+                loop.peerMessages.deliver(message, hasOwnLimit: kind != nil, on: loop) {
                     if let kind { requests.release(kind) }
                     payloads.release(reserved)
                 }
@@ -144,7 +146,9 @@ package final class FrontPort: Sendable {
     }
 
     /// Gives an undeliverable message back to the loop that sent it.
-    package func returnUndelivered(_ peerMessage: PeerMessage) { run { $0.returnUndelivered(peerMessage) } }
+    package func returnUndelivered(_ peerMessage: PeerMessage) {
+        run { $0.peerMessages.returnUndelivered(peerMessage, on: $0) }
+    }
 
     /// Reports which other nodes are alive and reachable.
     package func peersChanged(_ peers: LivingPeers) { run { $0.peersChanged(peers) } }

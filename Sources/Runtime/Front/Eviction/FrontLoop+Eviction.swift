@@ -108,7 +108,7 @@ extension FrontLoop {
             transport.bufferedBytes >= EvictionOrder.largeBytes
         else { return }
         counters[.evicted] += 1
-        warnAboutMemoryEmergency()
+        warn(.memoryEmergency)
         client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         closeAtOnce(context.channel)
     }
@@ -139,7 +139,7 @@ extension FrontLoop {
         guard byteCount >= Self.smallInputBytes, isInEmergency(afterBuffering: byteCount),
             bufferGuard?.isCritical == true || unfinished() >= EvictionOrder.largeBytes
         else { return false }
-        warnAboutMemoryEmergency()
+        warn(.memoryEmergency)
         return true
     }
 
@@ -147,7 +147,7 @@ extension FrontLoop {
     /// (see ``BufferGuard``).
     func hasMemory(for byteCount: Int) -> Bool {
         guard isInEmergency(afterBuffering: byteCount), bufferGuard?.isCritical == true else { return true }
-        warnAboutMemoryEmergency()
+        warn(.memoryEmergency)
         return false
     }
 

@@ -1,0 +1,108 @@
+import Broker
+import Model
+
+/// Carries messages between a shard and the other event loops, on this node and on its peers. Confined to one loop.
+final class LoopPeerMessages {
+    private var outgoingPayloads = OutgoingPayloads()
+    private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
+
+    /// See ``GroupInbox/positions``.
+    var groupInboxPositions: Range<Int> { groupInbox.positions }
+
+    // MARK: Sending
+
+    /// Sends a message to the event loop `index` of a node. If too much is waiting to be sent, the shard gets the
+    /// message back.
+    func send(_ message: PeerMessage, to node: NodeID, loop index: Int, from loop: FrontLoop) {
+        if case .reply(_, let payload, _, _) = message { loop.queuedReplies.add(payload) }
+        guard node == loop.ledger.origin.node || outgoingPayloads.admit(message, to: node) else {
+            return loop.port.run { $0.peerMessages.returnUndelivered(message, refusedFor: node, on: $0) }
+        }
+        loop.services.send(message, to: node, loop: index, from: loop.index)
+        confirmOutgoingPayloads(on: loop)
+    }
+
+    /// Asks the control plane to confirm that it has handled this loop's messages, if enough of them are unconfirmed.
+    private func confirmOutgoingPayloads(on loop: FrontLoop) {
+        guard outgoingPayloads.startConfirmationIfDue() else { return }
+        loop.services.afterSending { [port = loop.port] in
+            port.run { loop in
+                loop.peerMessages.outgoingPayloads.confirmationArrived()
+                loop.peerMessages.confirmOutgoingPayloads(on: loop)
+            }
+        }
+    }
+
+    /// Tells the shard that the control plane has handled its earlier messages.
+    func sendingConfirmed(on loop: FrontLoop) {
+        // First tell the shard about any peer messages that could not be delivered; such notices may still be queued.
+        // Otherwise the shard could tell a client that its message was sent, although the message was lost.
+        loop.afterDelivering(through: 0) {
+            loop.callShard { shard, _, effects in shard.sendingConfirmed(into: &effects) }
+        }
+    }
+
+    /// Gives a message that could not be sent back to the shard.
+    ///
+    /// - Parameter node: the message's destination if ``OutgoingPayloads`` has refused the message; otherwise nil.
+    func returnUndelivered(_ message: PeerMessage, refusedFor node: NodeID? = nil, on loop: FrontLoop) {
+        loop.afterTopicChanges(bytes: message.payloadCount) { [self] in
+            if let node { outgoingPayloads.noteReturn(of: message, refusedFor: node) }
+            loop.callShard { $0.lost(message, at: $1, into: &$2) }
+        }
+    }
+
+    // MARK: Receiving
+
+    /// Passes a message to the shard, once the shard has the records that the message depends on.
+    ///
+    /// - Parameters:
+    ///   - hasOwnLimit: true if ``RequestBacklog`` has counted the message.
+    ///   - release: frees the message's room in ``RequestBacklog`` and ``PayloadBudget``. It is called when the message
+    ///     stops waiting, so these limits also cover the time in ``WaitingInputs``.
+    func deliver(_ message: PeerMessage, hasOwnLimit: Bool = false, on loop: FrontLoop, release: @escaping () -> Void) {
+        loop.deliverIfPolling()
+        if case .webhooksDone(let fingerprints) = message {
+            loop.webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
+        }
+        if message.skipsWaitingInputs {
+            release()
+            return route(message, on: loop)
+        }
+        loop.afterDelivering(through: message.lastRecordNeeded(from: loop.ledger), hasOwnLimit: hasOwnLimit) {
+            release()
+            self.route(message, on: loop)
+        }
+    }
+
+    private func route(_ message: PeerMessage, on loop: FrontLoop) {
+        switch message {
+        case .consumer(.assigned), .consumer(.returned):
+            enqueueGroupMessage(message, on: loop)
+            processGroupMessages(on: loop)
+        default: loop.callShard { $0.route(message, at: $1, into: &$2) }
+        }
+    }
+
+    private func enqueueGroupMessage(_ message: PeerMessage, on loop: FrontLoop) {
+        switch groupInbox.append(message) {
+        case .queued: return
+        case .declined(let answer, let node, let index):
+            loop.counters[.groupMessagesDeclined] += 1
+            loop.services.send(answer, to: node, loop: index, from: loop.index)
+        case .dropped: loop.counters[.groupAnswersDropped] += 1
+        }
+        loop.warn(.groupInboxFull)
+    }
+
+    private func processGroupMessages(on loop: FrontLoop) {
+        while let message = groupInbox.next() {
+            let isTurnOver = loop.callShardWithinTurn { $0.route(message, at: $1, into: &$2) }
+            guard groupInbox.count(isTurnOver: isTurnOver) else { continue }
+            loop.pause.then {
+                self.groupInbox.endPause()
+                self.processGroupMessages(on: loop)
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+import Broker
+import DequeModule
+import Model
+
+/// Runs a shard's reads outside its event loop, and passes the results back. A read gets a page of messages, the
+/// description of a topic, a presence list or a status report. Confined to one loop.
+final class LoopReads {
+    private var jobs = ServiceQueues()
+    private var sharedReads = SharedReads()
+    private var sharedReport = SharedReport()
+    /// Pages of messages from the log that are waiting to be passed to the shard. ``ServiceQueues`` limits their total
+    /// size.
+    private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
+    /// Whether a task that passes the waiting `pages` to the shard is already scheduled.
+    private var arePagesDue = false
+
+    // MARK: The queues
+
+    /// Queues a job (see ``ServiceQueues``). If the session that waits for the job has closed, the job is dropped. A
+    /// job that is not tied to a session starts at once.
+    private func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, on loop: FrontLoop, start: @escaping () -> Void) {
+        let shard = loop.shard
+        if shard.isAbandoned(id) { return shard.cancelRead(id) }
+        guard let connection = shard.connection(awaiting: id) else { return start() }
+        guard loop.sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
+        let job = ServiceQueues.Job(id, isForConsumer: shard.isForConsumer(id), start: start)
+        let replaced = jobs.add(job, as: kind, of: connection, root: shard.root(of: connection))
+        if let replaced { shard.cancelRead(replaced) }
+    }
+
+    /// Cancels the reads of a closed session that have not started yet.
+    func cancelWaiting(of connection: ConnectionID, on loop: FrontLoop) {
+        for id in jobs.removeWaiting(of: connection) { loop.shard.cancelRead(id) }
+    }
+
+    /// See ``ServiceQueues/releaseSlowReads()``.
+    func releaseSlowReads() { jobs.releaseSlowReads() }
+
+    // MARK: Messages
+
+    /// Reads a page of messages from the log.
+    func readPage(_ id: ReadID, _ read: TopicRead, on loop: FrontLoop) {
+        enqueue(id, as: .logRead, on: loop) { [unowned loop] in loop.reads.startRead(id, read, on: loop) }
+    }
+
+    /// Sends a read to the log, unless an equal read is in progress.
+    private func startRead(_ id: ReadID, _ read: TopicRead, on loop: FrontLoop) {
+        guard !sharedReads.join(id, read) else { return }
+        loop.services.read(read) { [port = loop.port, topic = read.topic] result in
+            port.run { loop in
+                for id in loop.reads.sharedReads.end(id, of: topic) { loop.reads.pageArrived(id, result, on: loop) }
+            }
+        }
+    }
+
+    private func pageArrived(_ id: ReadID, _ result: Result<TopicPage, Refusal>, on loop: FrontLoop) {
+        jobs.pageArrived(bytes: result.waitingBytes)
+        jobs.jobEnded(id, as: .logRead)
+        loop.afterDelivering(through: loop.shard.lastRecordNeeded(for: id, result)) { [self] in
+            pages.append((id, result))
+            if !arePagesDue { processPages(on: loop) }
+        }
+    }
+
+    /// Passes the waiting pages to the shard. Many pages can arrive at once, and filtering them can be slow. So this
+    /// method pauses regularly to let the loop check its sockets.
+    private func processPages(on loop: FrontLoop) {
+        arePagesDue = false
+        while let (id, result) = pages.popFirst() {
+            jobs.pageProcessed(bytes: result.waitingBytes)
+            let isTurnOver = loop.callShardWithinTurn { $0.page(id, result, at: $1, into: &$2) }
+            guard isTurnOver else { continue }
+            arePagesDue = true
+            loop.pause.then { self.processPages(on: loop) }
+            return
+        }
+    }
+
+    // MARK: Descriptions and presence lists
+
+    /// Gets the description of a topic.
+    func describe(_ id: ReadID, _ topic: TopicDefinition, on loop: FrontLoop) {
+        enqueue(id, as: .description, on: loop) { [services = loop.services, port = loop.port] in
+            services.describe(topic) { result in port.run { $0.reads.described(id, result, on: $0) } }
+        }
+    }
+
+    private func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>, on loop: FrontLoop) {
+        loop.afterTopicChanges { [self] in
+            jobs.jobEnded(id, as: .description)
+            loop.callShard { shard, _, effects in shard.described(id, result, into: &effects) }
+        }
+    }
+
+    /// Lists up to `limit` members of a topic.
+    func listPresence(_ id: ReadID, of topic: TopicName, limit: Int, on loop: FrontLoop) {
+        enqueue(id, as: .presenceList, on: loop) { [services = loop.services, port = loop.port] in
+            services.presence(of: topic, limit: limit) { result in
+                port.run { loop in
+                    loop.afterTopicChanges {
+                        loop.reads.jobs.jobEnded(id, as: .presenceList)
+                        loop.presence.listArrived(id, of: topic, result, on: loop)
+                    }
+                }
+            }
+        }
+    }
+
+    /// Pauses or resumes the lookups of presence lists. Lookups that have already started continue.
+    func setPresenceListsPaused(_ isPaused: Bool) { jobs.setPresenceListsPaused(isPaused) }
+
+    // MARK: Status reports
+
+    /// Gets the node's status. Several requests can share one report (``SharedReport``).
+    func requestReport(_ id: ReadID, on loop: FrontLoop) {
+        sharedReport.add(id)
+        startReportIfDue(on: loop)
+    }
+
+    private func startReportIfDue(on loop: FrontLoop) {
+        guard sharedReport.startIfDue() else { return }
+        loop.services.report { [port = loop.port] result in port.run { $0.reads.reported(result, on: $0) } }
+    }
+
+    private func reported(_ result: Result<StatusReport, Refusal>, on loop: FrontLoop) {
+        for id in sharedReport.reportArrived() { loop.callShard { $0.reported(id, result, at: $1, into: &$2) } }
+        startReportIfDue(on: loop)
+    }
+}
