@@ -41,11 +41,11 @@ package struct ControlPlane {
         case frame([UInt8], from: NodeID, boot: Boot)
         case sequenced([Sequenced])
         case synced(through: UInt64)
-        case chunk(JournalChunk, for: ReadPurpose)
+        case chunk(JournalChunk, for: PeerReadPurpose)
         /// Messages that a peer has requested, read from a memory topic's ring buffer.
         case ring(RingChunk, for: NodeID, boot: Boot)
         /// The log could not be read. The read is retried later.
-        case unreadable(ReadPurpose)
+        case unreadable(PeerReadPurpose)
         /// The log is damaged and may have lost the records at these positions.
         case damaged([AbsentRange])
         case interested([InterestChange])

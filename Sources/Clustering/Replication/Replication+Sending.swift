@@ -195,7 +195,7 @@ extension Replication {
     }
 
     /// Processes a part of the log that was read for a peer.
-    package mutating func chunk(_ chunk: JournalChunk, for purpose: ReadPurpose, in turn: inout ReplicationTurn) {
+    package mutating func chunk(_ chunk: JournalChunk, for purpose: PeerReadPurpose, in turn: inout ReplicationTurn) {
         switch purpose {
         case .push(let peer, let boot):
             guard let index = index(of: peer, boot),
@@ -223,7 +223,7 @@ extension Replication {
     }
 
     /// Notes that a read has failed. The read is retried later.
-    package mutating func unreadable(_ purpose: ReadPurpose) {
+    package mutating func unreadable(_ purpose: PeerReadPurpose) {
         switch purpose {
         case .push(let peer, let boot):
             if let index = index(of: peer, boot) { lanes[index].push.readFailed() }

@@ -5,7 +5,7 @@ package enum ReplicationEffect: Sendable {
     /// Send a frame to a peer. The caller need not retry: ``Replication`` resends lost frames.
     case send(NodeID, [UInt8])
     /// Read the log, and pass the result to ``Replication/chunk(_:for:in:)``.
-    case read(ReadPurpose, JournalRead)
+    case read(PeerReadPurpose, JournalRead)
     /// Read the ring buffer of a memory topic for a peer, and pass the result to ``Replication/ring(_:for:boot:in:)``.
     case readRing(NodeID, boot: Boot, RingRead)
     /// Write records that were recovered from peers back into the log, at their original positions.
@@ -41,7 +41,7 @@ package enum ReplicationEffect: Sendable {
 }
 
 /// Why a part of the log is read.
-package enum ReadPurpose: Hashable, Sendable {
+package enum PeerReadPurpose: Hashable, Sendable {
     /// A peer is behind, and needs records that this node wrote.
     case push(NodeID, boot: Boot)
     /// A peer has asked for the records that one process wrote. The `Origin` identifies that process.

@@ -54,7 +54,7 @@ struct LaneEnd {
     var frames: [[UInt8]] = []
     /// The sizes of the frames and items that were too large for the bus.
     var refused: [Int] = []
-    var reads: [(ReadPurpose, JournalRead)] = []
+    var reads: [(PeerReadPurpose, JournalRead)] = []
     /// Everything that this node has sequenced.
     var sequenced: [Sequenced] = []
     var replicatedThrough: UInt64 = 0
