@@ -38,6 +38,7 @@ def measured(tmp_path_factory):
     "load",
     [
         "rooms --rooms 5 --members 3 --seconds 0.3",
+        "rooms --rooms 5 --members 3 --seconds 0.5 --interleave",
         "publish --in-flight 4 --seconds 0.1",
         "connect --connections 20",
         "storm --connections 20",

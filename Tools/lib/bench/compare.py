@@ -2,11 +2,14 @@
 ratios to a send() loop in C."""
 
 import argparse
+import contextlib
 import json
 import os
 import shutil
+import signal
 import statistics
 import subprocess
+import time
 from functools import partial
 
 from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, SendLoop
@@ -28,6 +31,8 @@ RATE_ROUNDS = 3
 #: have the same size as Roost's.
 ENVELOPE = 228
 IDLE = "10,000 idle subscribed connections"
+#: How long each client runs before the next one gets its turn, in seconds. See `bench_interleaved`.
+SLICE = 0.1
 
 
 def cores():
@@ -36,15 +41,51 @@ def cores():
     return (allowed[0], allowed[1]) if len(allowed) > 1 else (None, None)
 
 
+@contextlib.contextmanager
+def client_of(server, arguments):
+    """Runs `roost bench` against a server during a `with` block."""
+    command = [str(BINARY), "bench", *map(str, arguments), *server.bench_flags(), "--json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as client:
+        try:
+            yield client
+        finally:
+            client.kill()
+
+
+def report_of(client):
+    """Waits until a client ends. Returns its report."""
+    output, errors = client.communicate()
+    if not output.strip():
+        raise RuntimeError(errors.strip())
+    report = json.loads(output)
+    report["complaint"] = errors.strip().removeprefix("roost: ") if client.returncode else ""
+    return report
+
+
 def bench(arguments, server):
     """Runs the load once. Returns its report."""
-    command = [str(BINARY), "bench", *map(str, arguments), *server.bench_flags(), "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if not done.stdout.strip():
-        raise RuntimeError(done.stderr.strip())
-    report = json.loads(done.stdout)
-    report["complaint"] = done.stderr.strip().removeprefix("roost: ") if done.returncode else ""
-    return report
+    with client_of(server, arguments) as client:
+        return report_of(client)
+
+
+def bench_interleaved(arguments, servers):
+    """Starts all servers, and lets their clients take short turns. Returns one report for each server.
+
+    A shared machine changes its speed from second to second. With short turns, this affects all servers alike. Only the
+    CPU times in the reports are meaningful, because the clients' clocks keep running during their pauses."""
+    with contextlib.ExitStack() as stack:
+        for server in servers:
+            stack.enter_context(server)
+        clients = []
+        for server in servers:
+            clients.append(stack.enter_context(client_of(server, arguments)))
+            clients[-1].send_signal(signal.SIGSTOP)
+        while running := [client for client in clients if client.poll() is None]:
+            for client in running:
+                client.send_signal(signal.SIGCONT)
+                time.sleep(SLICE)
+                client.send_signal(signal.SIGSTOP)
+        return [report_of(client) for client in clients]
 
 
 def measure(servers, load, rounds):

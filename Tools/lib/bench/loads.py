@@ -7,7 +7,9 @@ import time
 from functools import partial
 from operator import itemgetter
 
-from compare import add_server_options, bench, cell, measure, median, prepare_servers, show, show_load
+from compare import (
+    add_server_options, bench, bench_interleaved, cell, measure, median, prepare_servers, show, show_load,
+)  # fmt: skip
 from servers import BINARY, SendLoop
 
 #: The number of requests in one write while a server is filled with messages or topics.
@@ -45,14 +47,29 @@ class CPUTimer:
 
 
 def rooms(servers, options):
+    seconds = options.seconds * (len(servers) if options.interleave else 1)
     # nchan and the loop in C need one publisher per room. The other servers get the same number of publishers, so that
     # all servers make equally many reads.
     arguments = [
         "rooms", "--topics", options.rooms, "--per-topic", options.members, "--publishers", options.rooms,
-        "--in-flight", options.in_flight, "--seconds", options.seconds, "--warm-up", options.seconds * WARM_UP,
+        "--in-flight", options.in_flight, "--seconds", seconds, "--warm-up", seconds * WARM_UP,
     ]  # fmt: skip
     title = f"{options.rooms:,} rooms of {options.members:,}, {options.in_flight:,} in flight"
-    show_load(title, measure(servers, partial(bench, arguments), options.rounds))
+    if options.interleave:
+        show_rounds(title, servers, [bench_interleaved(arguments, servers) for _ in range(options.rounds)])
+    else:
+        show_load(title, measure(servers, partial(bench, arguments), options.rounds))
+
+
+def show_rounds(title, servers, rounds):
+    """Prints the CPU time in each round, with its ratio to the loop in C. A round has one report for each server."""
+    names = [server.name for server in servers]
+    rows = {name: [name] for name in names}
+    for reports in rounds:
+        costs = {name: report["server"]["cpuSecondsPerMillionDeliveries"] for name, report in zip(names, reports)}
+        for name, report in zip(names, reports):
+            rows[name].append(report["complaint"] or cell(costs[name], costs.get(SendLoop.name), 3))
+    show([[f"{title}: CPU s per million", *(f"round {n + 1}" for n in range(len(rounds)))], *rows.values()])
 
 
 def publish(servers, options):
@@ -188,6 +205,7 @@ def parse_options():
     command.add_argument("--members", type=int, default=10, help="subscribers of each room")
     command.add_argument("--in-flight", type=int, default=4, help="messages in flight in all rooms together")
     command.add_argument("--seconds", type=float, default=2, help="duration of each measurement")
+    command.add_argument("--interleave", action="store_true", help="take short turns; shows only CPU, but precisely")
     command = add(publish)
     command.add_argument("--in-flight", type=int, help="messages in each write, instead of 1 and then 16")
     command.add_argument("--seconds", type=float, default=2, help="duration of each measurement")
@@ -204,10 +222,8 @@ def parse_options():
 def main():
     options = parse_options()
     servers = prepare_servers(options, has_deliveries=options.load is rooms)
-    print(
-        f"128-byte messages over WebSocket, medians of {options.rounds}; in parentheses the ratio to the loop in C.\n",
-        flush=True,
-    )
+    method = "in short turns" if options.load is rooms and options.interleave else f"medians of {options.rounds}"
+    print(f"128-byte messages over WebSocket, {method}; in parentheses the ratio to the loop in C.\n", flush=True)
     options.load(servers, options)
 
 
