@@ -33,6 +33,24 @@ def changes(client, count):
     return [(event["event"], event["data"]["id"], event["data"]["attributes"]) for event in events]
 
 
+def test_rows_can_be_listed_backwards(node, connect_client, topic):
+    client = connect_client(node)
+    client.create(topic, kind="table")
+    for key in "abcd":
+        client.replicate(topic, {}, key=key)
+
+    def listed(**attributes):
+        events = client.ask("list-rows", topicName=topic, **attributes)["messages"]
+        return {event["key"]: event["id"] for event in events}
+
+    last = listed()["d"]
+    assert list(listed(limit=2)) == ["a", "b"]
+    assert list(listed(limit=2, before=last)) == ["b", "c"]
+    status, answer = node.call("GET", f"/api/v1/tables/{quote(topic, safe='')}?limit=2&before={last}")
+    assert status == 200, answer
+    assert [each["key"] for each in answer["data"]["rows"]] == ["b", "c"]
+
+
 def test_a_table_can_be_created_written_and_subscribed_to_on_any_node(three, connect_client, topic):
     writer, reader = connect_client(three[0]), connect_client(three[1])
     writer.create(topic, kind="table")

@@ -258,6 +258,14 @@ package enum Command: Sendable {
             self.until = until
             self.limit = limit
         }
+
+        /// The same request for a table's rows. It starts at the oldest row, unless ``since`` or ``before`` is set.
+        package var forRows: History {
+            var rows = self
+            rows.rowsOnly = true
+            if since == nil, before == nil { rows.since = .beginning }
+            return rows
+        }
     }
 }
 

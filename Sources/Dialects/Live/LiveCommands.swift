@@ -35,10 +35,7 @@ package enum LiveCommands {
             return try attributes.topics().map { .row($0, key: key) }
         case "list-rows":
             return try history(attributes).map { command in
-                guard case .history(var history) = command else { return command }
-                history.rowsOnly = true
-                history.since = history.since ?? .beginning
-                return .history(history)
+                if case .history(let history) = command { .history(history.forRows) } else { command }
             }
         case "auth":
             guard let token = try attributes.string("token") else {

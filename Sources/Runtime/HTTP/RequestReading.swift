@@ -94,13 +94,9 @@ enum RequestReading {
         return history
     }
 
-    /// Creates the command that lists a table's rows in the order of their last change. The list starts at the query
-    /// parameter `since`, or at the beginning if `since` is missing.
+    /// Creates the command that lists a table's rows in the order of their last change.
     static func rows(_ table: TopicName, query: (String) -> String?) throws(Refusal) -> Command {
-        var rows = try page(of: table, query: query)
-        rows.since = rows.since ?? .beginning
-        rows.rowsOnly = true
-        return .history(rows)
+        .history(try page(of: table, query: query).forRows)
     }
 
     static func listTopics(query: (String) -> String?) throws(Refusal) -> Command {
