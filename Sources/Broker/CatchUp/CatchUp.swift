@@ -231,8 +231,10 @@ package final class CatchUp {
         }
     }
 
-    /// Switches the feeds of a topic's congested sessions to the log. Call this after delivering a live message.
-    /// Otherwise, a busy topic could flood a session before ``FeedSweeps`` reaches its feed.
+    /// Stops live delivery of a topic to the subscribers whose send queue is full. They catch up from the log.
+    ///
+    /// Call this after delivering a live message. ``FeedSweeps`` does the same, but needs several turns. Meanwhile, a
+    /// busy topic could flood the subscribers.
     func delivered(in topic: TopicIndex, _ turn: inout Turn) {
         guard sweeps.hasCongestedLiveFeeds else { return }
         turn.countUpdates(context.topics[topic].followerCount)

@@ -40,7 +40,7 @@ package struct DeadLetterQueue {
         return queued
     }
 
-    /// Returns how many of the letters that a group has kept it may queue now; nil if it must wait.
+    /// Returns how many dead letters a group may add now; nil if it must wait.
     package func allowance(of key: GroupKey) -> Int? {
         guard !waiting.contains(key), !isFull else { return nil }
         // A stalled group tries only one letter, so that it does not fill the queue that all groups share.
@@ -66,7 +66,8 @@ package struct DeadLetterQueue {
     /// Whether a dead letter of this group was refused so recently that no other should be tried yet.
     func isWaitingToRetry(_ key: GroupKey) -> Bool { waiting.contains(key) }
 
-    /// Returns false if a group is stalled and has too many unwritten letters. Ends the stall if the group has none.
+    /// Returns whether a group may dispatch messages. A stalled group may not if it has too many unwritten letters. Its
+    /// stall ends when no letters are left.
     ///
     /// - Parameter exhaustedCount: how many letters the group keeps outside this queue.
     package mutating func admitDispatch(of key: GroupKey, exhaustedCount: Int) -> Bool {

@@ -48,8 +48,7 @@ package final class TopicWork {
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
-        /// Go through the session's topics (the first value), and pick those that match a wildcard filter (the second
-        /// value).
+        /// The session's remaining topics, and the removed wildcards. Only topics that match a wildcard are checked.
         case among(ArraySlice<TopicIndex>, FilterTree<Void>)
     }
 

@@ -17,8 +17,8 @@ package struct MembershipSettings: Sendable {
     /// A factor in the minimum time before a suspected member is declared dead. With N living members, that time is
     /// `suspicionMultiplier` × max(1, log10 N) × `probeInterval`.
     package let suspicionMultiplier = 4
-    /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if no
-    /// other member confirms it.
+    /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if other
+    /// members could confirm it, but none does.
     package let suspicionMaximumFactor = 2
     /// When this many other members confirm a suspicion, its timeout is reduced to the minimum (Lifeguard §4.2: K).
     package let suspicionConfirmations = 2

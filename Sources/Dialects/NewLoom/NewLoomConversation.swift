@@ -18,7 +18,7 @@ import Model
 ///   `text` field, or else the whole payload.
 /// - If the publisher is anonymous, `user` is the payload's `name` field.
 /// - Other events are `{"type":"event","event","chat_id","data"}`. Lost messages are reported with `{"type":"gap",…}`.
-/// - Errors start with NewLoom's text, followed by the reason.
+/// - An error's `message` is a fixed phrase and the reason, such as `Authentication failed: <reason>`.
 /// - A client with an invalid token is accepted, receives a `connection_error`, and is disconnected (1008).
 package final class NewLoomConversation: TranslatingDialect {
     package static let name = "NewLoom"

@@ -68,8 +68,8 @@ package struct Segment: Sendable {
 }
 
 extension Segment {
-    /// Encodes the segment's properties, except its ``number`` and its damaged byte ranges. To decode them, use
-    /// ``init(from:number:)``.
+    /// Encodes the segment's properties, except its ``number``, its `revision` and its damaged byte ranges. To decode
+    /// them, use ``init(from:number:)``.
     func encode(into writer: inout ByteWriter) {
         writer.varint(firstSequence)
         writer.varint(UInt64(size))

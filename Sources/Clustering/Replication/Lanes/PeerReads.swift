@@ -52,7 +52,7 @@ package struct PeerReads {
         pulls.append(Pull(origin: origin, after: positions))
     }
 
-    /// Records the peer's request for messages from a ring buffer, replacing its previous request.
+    /// Stores the peer's request for a memory topic's messages after `offset`. Only the latest request is kept.
     package mutating func fetch(_ memoryPartition: MemoryPartition, after offset: UInt64) {
         fetch = Fetch(memoryPartition: memoryPartition, after: offset)
     }

@@ -16,7 +16,7 @@ package struct MQTTSubscription: Equatable {
         var isRetainAsPublished: Bool { flags & 8 != 0 }
 
         /// Whether the subscription has QoS 0 and no option that changes its deliveries (No Local, Retain As Published
-        /// or an identifier). Only plain subscriptions can share one encoding of each message.
+        /// or an identifier). Only plain subscriptions can use the broker's fan-out.
         var isPlain: Bool { flags & 15 == 0 && identifier == nil }
 
         var retainHandling: RetainHandling { RetainHandling(rawValue: flags >> 4) ?? .never }

@@ -105,8 +105,8 @@ struct DuplicateIndex: Sendable {
         return []
     }
 
-    /// Notes that a damaged copy of a message has been repaired. Returns the new flags for the copies of that message.
-    /// Does nothing if the message has only one copy.
+    /// Notes that a damaged copy of a message has been repaired. Returns flags that say which copies are now hidden
+    /// from readers. Does nothing if the message has only one copy.
     mutating func markRestored(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }

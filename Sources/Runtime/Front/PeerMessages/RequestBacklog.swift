@@ -10,14 +10,15 @@ import Synchronization
 /// - A dropped cancellation leaves the responder working until the request times out.
 /// - A dropped reply ends its request with an error, so that the requester never gets an answer with a missing part.
 ///
-/// One request can have any number of reply parts. These parts have their own limit, so that they cannot crowd out
-/// requests or answers that have only one part.
+/// A reply can have any number of parts. All parts except the last have a separate limit, so that they cannot crowd out
+/// requests or final replies.
 ///
 /// Group messages have their own limit too, because a group sends them again after each acknowledgement timeout. They
-/// are never dropped. At the limit, the sender's thread gives them back to their group, which tries again later. The
-/// reports of these timeouts also have their own limit. The loop can do without a report, because it has its own timer
-/// for each message that it has delivered. But until that timer fires, the loop may answer a late acknowledgement with
-/// success, although the group delivers the message again.
+/// are never dropped. At the limit, the sender's thread gives them back to their group, which tries again later.
+///
+/// When an acknowledgement times out, the group tells the member's loop. These reports also have their own limit, above
+/// which they are dropped. The loop then relies on its own timer for the message. Until that timer fires, the loop may
+/// answer a late acknowledgement with success, although the group delivers the message again.
 ///
 /// The sender's thread checks the limit, so the limit holds even while the receiving loop is blocked.
 package final class RequestBacklog: Sendable {
