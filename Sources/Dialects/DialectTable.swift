@@ -12,7 +12,8 @@ package struct ConversationContext: Sendable {
     package var isOriginAllowed = true
     private var shared: Boxed<Shared>
 
-    /// What is the same for all connections. It is boxed, because every new connection copies the context.
+    /// The part of the context that is the same for all connections. Every new connection copies the context, so this
+    /// part is boxed to keep the copy cheap.
     private struct Shared: Sendable {
         let clock: @Sendable () -> WallTime
         var pusher = PusherApps.none

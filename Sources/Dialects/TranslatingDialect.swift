@@ -6,7 +6,8 @@ package protocol TranslatingDialect: Dialect {
     /// Returns the requests in a text message, in order. An invalid message results in a `.refuse` request.
     func requests(for text: [UInt8]) -> [Request]
 
-    /// Passes the result of ``requests(for:)`` to `body`. A protocol can implement this method to avoid the array.
+    /// Calls `body` with each request that ``requests(for:)`` would return. A dialect can implement this method itself
+    /// to avoid allocating an array.
     func forEachRequest(in text: [UInt8], _ body: (consuming Request) -> Void)
 
     /// Returns the requests in a binary message, in order. `nil` if the protocol has only text messages.

@@ -38,7 +38,7 @@ package struct JSONFields: RandomAccessCollection, Sendable {
         return JSONView(text: text, range: start..<end, kind: JSONView.Kind(firstByte: text[start]))
     }
 
-    /// Whether the object has any of the keys from `index` on.
+    /// Whether the object has any of the requested keys in `names[index...]`.
     package func hasValue(from index: Int) -> Bool { positions.found >> index != 0 }
 
     private init(_ names: [StaticString], at positions: Positions, in text: [UInt8]) {

@@ -57,8 +57,8 @@ struct JSONScanner {
 
     /// Validates the object at the current position.
     ///
-    /// - Parameter member: validates the value at the scanner's position. It gets the range of the value's key, without
-    ///   the quotes.
+    /// - Parameter member: called for each member, with the scanner at the member's value. The closure must validate
+    ///   that value. `key` is the byte range of the member's key, without the quotes.
     @inline(__always)
     mutating func object(
         depth: Int, member: (inout JSONScanner, _ key: Range<Int>) throws(JSONError) -> Void

@@ -93,7 +93,8 @@ extension JSONView {
 
     /// Whether the content of a string contains a backslash.
     private func hasEscapes(in content: Range<Int>) -> Bool {
-        // A quote in the content is always escaped, so the first delimiter is a backslash.
+        // `firstDelimiter` finds quotes as well as backslashes. That does no harm, because a quote inside a string
+        // always follows a backslash.
         walk { WordScan.firstDelimiter($0.base, from: content.lowerBound, end: content.upperBound) }
             < content.upperBound
     }

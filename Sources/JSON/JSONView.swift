@@ -11,7 +11,7 @@ package struct JSONView: Sendable {
         case bool = "a boolean"
         case null = "null"
 
-        /// The type of the valid value that starts with this byte.
+        /// Determines the type of a JSON value from its first byte. The value must be valid JSON.
         @inline(__always)
         init(firstByte: UInt8) {
             switch firstByte {

@@ -44,7 +44,8 @@ package final class Authorizer {
         guard let principal = context.sessions.principal(ifOpen: sessionIndex),
             let own = context.topics[ifKnown: topic]?.definition
         else { return nil }
-        // Only a system topic can depend on another topic. The call copies the table of topics, so others skip it.
+        // Only a system topic can take its permissions from another topic. Skip `readDefinition` for all other topics,
+        // because calling it copies the table of topics.
         let definition = own.name.isSystem ? context.topics.readDefinition(for: own) : own
         return context.access.refusal(of: .read, on: own.name, definition, for: principal)
     }

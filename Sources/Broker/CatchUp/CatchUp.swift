@@ -9,7 +9,8 @@ package final class CatchUp {
     private let feeds: Feeds
     private var sweeps = FeedSweeps()
     private var parsedPage: ParsedPage?
-    /// The feeds that were switched to the log because the event loop is overloaded (``DeliveryLag``).
+    /// The subscribers that were taken off live delivery of a topic because the event loop is overloaded. They catch up
+    /// from the log later (see ``DeliveryLag``).
     private var postponed: [(connection: ConnectionID, topic: TopicIndex)] = []
     /// The local sequence number at which the overload ends.
     private var postponedUntil: UInt64 = 0
@@ -45,8 +46,8 @@ package final class CatchUp {
             feeds.goLive(sessionIndex, topic, seen: reading.cursor, after: reading.after, &turn)
             return true
         }
-        // With large selectors, a replay can take too long for one round. The subscriber then reads small pages from
-        // the log instead.
+        // Deliver the recent messages from memory only if they all fit into one round of work. They may not fit if the
+        // subscriber has large message filters (selectors). The subscriber then reads small pages from the log instead.
         guard let recent = state.recent.after(reading.after),
             recent.count <= messagesPerRound(sessionIndex, topic)
         else { return false }
@@ -116,8 +117,8 @@ package final class CatchUp {
     private func selectorsForSkipping(in page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex)
         -> [Selector]?
     {
-        // A lost message is reported as a gap that starts after the previous item. That gap would wrongly include any
-        // skipped messages.
+        // Skip nothing if the page contains a lost message. The loss is reported as a gap that starts at the reader's
+        // cursor, so the gap would wrongly include the messages that were skipped just before it.
         guard let selectors = context.sessions[sessionIndex].feeds[topic]?.selectors,
             !page.messages.contains(where: \.isLost)
         else { return nil }
@@ -243,11 +244,11 @@ package final class CatchUp {
         for sessionIndex in congested { stopLiveDelivery(sessionIndex, topic, &turn) }
     }
 
-    /// Switches the subscribers that `postponement` selects to the log. Only subscribers that are served individually
-    /// are affected.
+    /// Stops live delivery to the subscribers that `postponement` selects. They later catch up from the log. Only
+    /// subscribers that are served individually are affected.
     ///
     /// - Parameter sequence: the subscribers start to catch up once the loop has delivered this record. If they started
-    ///   at once, they could be live again before the topic's next message.
+    ///   at once, they could be back on live delivery before the topic's next message, and no work would be saved.
     func postponeIndividualFeeds(
         of topic: TopicIndex, _ postponement: Postponement, judgingBy message: Message, until sequence: UInt64,
         _ turn: inout Turn
@@ -277,7 +278,8 @@ package final class CatchUp {
         resuming += exchange(&postponed, with: [])
     }
 
-    /// Lets postponed feeds start to catch up, as many as fit into one round.
+    /// Starts the catch-up of feeds that were taken off live delivery while the event loop was overloaded. Each call
+    /// does a limited amount of work (``FeedSweeps/feedsPerRound``).
     func resumePostponedFeeds(_ turn: inout Turn) {
         var work = 0
         while work < FeedSweeps.feedsPerRound, let (connection, topic) = resuming.popFirst() {
@@ -299,7 +301,8 @@ package final class CatchUp {
         turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Updates the feeds of a session that has become congested, or has drained. Many feeds take several rounds.
+    /// Updates a session's feeds when the session becomes congested or has room again. If it has many feeds, the work
+    /// is spread over several iterations of the event loop.
     private func updateFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         if context.sessions[sessionIndex].feeds.count <= FeedSweeps.immediateFeeds, !sweeps.contains(connection) {
@@ -309,7 +312,8 @@ package final class CatchUp {
             }
         }
         sweeps.start(for: connection, isCongested: context.sessions[sessionIndex].isCongested)
-        // If the work limit is used up, the next round is already scheduled.
+        // Start now, unless this round's work limit is used up. In that case, the sweep waits for the next round, which
+        // is already scheduled.
         if !sweeps.isExhausted { sweep(&turn) }
     }
 
@@ -319,7 +323,8 @@ package final class CatchUp {
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
             let recent = state.recent.after(reading.after)
         else { return 0 }
-        // If there are too many messages, none is replayed. That case counts as one message.
+        // If the feed has missed more messages than it may replay in one round, it replays none of them. In that case,
+        // use the cost of a single message as the estimate.
         let count = recent.count <= messagesPerRound(sessionIndex, topic) ? recent.count : 1
         return context.sessions[sessionIndex].feeds[topic]?.cost(ofReplaying: recent.prefix(count)) ?? 0
     }

@@ -9,17 +9,18 @@ import Model
 ///
 /// Work is counted in feeds. Each recent message that a feed replays counts as one more feed.
 struct FeedSweeps {
-    /// A session with at most this many feeds needs no sweep, unless it has messages to replay.
+    /// If a session has at most this many feeds and no messages to replay, its feeds are all updated at once. The
+    /// session does not have to wait for its turn.
     static let immediateFeeds = 64
     /// How many feeds are handled before the event loop serves its sockets again.
     static let feedsPerRound = 8_192
     /// How many feeds of one session are handled before the next session gets its turn.
     private static let feedsPerPortion = 512
-    /// Listing and sorting this many feeds takes about as long as handling one.
+    /// Listing and sorting this many feeds takes about as long as pausing or resuming one feed.
     private static let listedPerFeed = 8
 
     private struct Sweep {
-        /// The topics that remain; nil until the sweep has had its first turn.
+        /// The topics whose feeds still have to be paused or resumed; nil until work on this sweep begins.
         var topics: ArraySlice<TopicIndex>?
     }
 
@@ -43,7 +44,8 @@ struct FeedSweeps {
 
     mutating func startRound() { left = Self.feedsPerRound }
 
-    /// Starts a sweep for a session that has become congested, or has drained. Replaces its unfinished sweep.
+    /// Starts a sweep: a pass through a session's feeds that pauses them if the session is congested, and resumes them
+    /// otherwise. The new sweep replaces any unfinished sweep of that session.
     mutating func start(for connection: ConnectionID, isCongested: Bool) {
         let unfinished = sweeps.updateValue(Sweep(), forKey: connection)
         if unfinished == nil { turns.append(connection) }
@@ -57,7 +59,7 @@ struct FeedSweeps {
 
     /// Returns the next topics to handle, and their session. Returns nil if this round has no more work.
     ///
-    /// - Parameter replayCost: returns the work of replaying the recent messages for one feed.
+    /// - Parameter replayCost: returns how much work it takes to send the session a topic's recent messages.
     mutating func nextPortion(in sessions: Sessions, replayCost: (SessionIndex, TopicIndex) -> Int)
         -> (session: SessionIndex, topics: ArraySlice<TopicIndex>)?
     {

@@ -18,7 +18,8 @@ package final class ReadScheduler {
         self.authorizer = authorizer
     }
 
-    /// Starts queued reads, up to the limit of concurrent reads. Presence lists have their own limit of the same size.
+    /// Starts queued reads, up to the limit of concurrent reads. The limit applies separately to requests for presence
+    /// lists and to all other reads.
     func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let limit = context.settings.reads.perConnection
         while !context.sessions[sessionIndex].isCongested,

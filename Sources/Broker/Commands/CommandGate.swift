@@ -72,8 +72,9 @@ final class CommandGate {
 }
 
 extension Refusal {
-    /// The answer to a request that cannot wait, but needs records that the event loop has not delivered yet. It is
-    /// also the answer to a presence change while too many presence events wait for an event loop.
+    /// The refusal from an overloaded event loop. It is used in two cases:
+    /// - A request depends on records that the loop has not delivered yet, and the request cannot be postponed.
+    /// - A client changes its presence while some event loop has too many queued presence events.
     package static let loopIsBehind = Refusal.unavailable("this node is busy with earlier messages: try again")
 
     /// The answer to a new subscription while the node is critically short of memory.

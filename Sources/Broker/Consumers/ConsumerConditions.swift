@@ -3,7 +3,7 @@ import Model
 /// The state that decides which consumers subscribe to a topic, and which of them may read it. The ``AccessPolicy``
 /// also matters, but is not included.
 ///
-/// While these values stay the same, a consumer that may not read the topic cannot gain that right.
+/// A consumer can gain read access to the topic only if one of these values or the policy changes.
 struct ConsumerConditions: Equatable {
     /// See ``Consumers/version``.
     private let consumersVersion: UInt64

@@ -308,7 +308,7 @@ final class ConsumerLifecycle {
         if let membership = removed.membership { consumers.groups.withdraw(membership, &turn) }
         guard id.group == nil else { return true }
         consumers.remove(id.filter, of: consumer)
-        // The change has made all entries invalid, so free their memory.
+        // Removing the filter has invalidated every entry in this cache. Clear the cache to free its memory.
         context.topics.withoutLiveConsumers = [:]
         consumer.steps.append(.scan(id.filter, .forget))
         return true
@@ -347,15 +347,15 @@ final class ConsumerLifecycle {
             budget -= 1
         }
         guard !consumer.steps.isEmpty else {
-            // An empty queue would keep the capacity that the longest command needed.
+            // Replace the empty queue to free its memory. Otherwise it would keep its peak capacity.
             consumer.steps = []
             return
         }
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts the subscriptions that are still pending when a consumer closes, so that they are saved with the
-    /// consumer. They exist if the client subscribed and then disconnected without waiting for the reply.
+    /// Starts the pending subscriptions of a closing consumer, so that they are saved with the consumer. A subscription
+    /// can still be pending if the client subscribed and then disconnected without waiting for the reply.
     ///
     /// To keep the event loop responsive, this method checks at most `namesPerTurn` topic names.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {

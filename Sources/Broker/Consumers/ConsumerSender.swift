@@ -288,7 +288,8 @@ final class ConsumerSender {
                 continue
             }
             let isReadable = loader.mayRead(topic, consumer)
-            // A group keeps the message for a future member that may read it.
+            // A group does not skip a message that it lacks permission to read, because a member with that permission
+            // may join later.
             guard isReadable || !consumer.isOpen || consumer.key.isGroup else {
                 skippedCount += 1
                 continue

@@ -16,7 +16,7 @@ struct ConsumerSubscriptions {
     /// For each subscription to a group, the presence entry that announces this consumer as a member.
     private(set) var memberships: [ID: PresenceKey] = [:]
     private var bytes = 0
-    /// The additional memory of wildcard filters with many levels, including the filters of groups.
+    /// Wildcard filters with many levels need extra memory. This is the total in bytes, including group subscriptions.
     private var extraBytes = 0
     private var exactlyOnceCount = 0
     /// The last result of ``matching(_:)``. Consecutive messages often have the same topic.

@@ -25,7 +25,8 @@ package struct DeadLetterQueue {
 
     package var isEmpty: Bool { queued.isEmpty }
 
-    /// Whether all groups must stop dispatching. A full queue still accepts the messages that are already in flight.
+    /// Whether the queue has reached its limit. If so, all groups must stop handing out messages. Messages that are
+    /// already in flight can still become dead letters, and the queue accepts them even when it is full.
     package var isFull: Bool { queued.count >= limit }
 
     /// Returns the queued letters of one group.
@@ -43,7 +44,8 @@ package struct DeadLetterQueue {
     /// Returns how many dead letters a group may add now; nil if it must wait.
     package func allowance(of key: GroupKey) -> Int? {
         guard !waiting.contains(key), !isFull else { return nil }
-        // A stalled group tries only one letter, so that it does not fill the queue that all groups share.
+        // A group is stalled if the node has refused one of its dead letters. Let it retry with only one dead letter,
+        // so that it does not fill the queue that all groups share.
         return stalled.contains(key) ? 1 : Int.max
     }
 
@@ -63,18 +65,20 @@ package struct DeadLetterQueue {
         return stalled.remove(key) != nil
     }
 
-    /// Whether a dead letter of this group was refused so recently that no other should be tried yet.
+    /// Whether the group must wait before it tries to store a dead letter, because a recent attempt was refused.
     func isWaitingToRetry(_ key: GroupKey) -> Bool { waiting.contains(key) }
 
-    /// Returns whether a group may dispatch messages. A stalled group may not if it has too many unwritten letters. Its
-    /// stall ends when no letters are left.
+    /// Returns whether a group may dispatch messages. A group is *stalled* if the node has refused to store one of its
+    /// dead letters. Such a group must stop dispatching while it has too many unwritten dead letters. If it has none
+    /// left, this method ends the stall.
     ///
-    /// - Parameter exhaustedCount: how many letters the group keeps outside this queue.
+    /// - Parameter exhaustedCount: how many unwritten dead letters the group keeps outside this queue.
     package mutating func admitDispatch(of key: GroupKey, exhaustedCount: Int) -> Bool {
         guard stalled.contains(key) else { return true }
         let unwritten = exhaustedCount + queued.count { $0.key == key }
         guard unwritten < limit else { return false }
-        // The refused messages may be gone by now, for example because they have expired.
+        // End the stall if no dead letters are left to write. The messages that caused the stall may be gone by now,
+        // for example because they have expired.
         if unwritten == 0 { endStall(of: key) }
         return true
     }

@@ -48,8 +48,8 @@ final class DeadLetterWriter {
         }
     }
 
-    /// Returns the dead-letter topic, and creates it if necessary. Returns nil if this loop must first learn of a change
-    /// to one of the two topics. Throws if the node refuses to create the topic.
+    /// Returns the dead-letter topic `name` for `topic`, and creates it if necessary. Returns nil if this event loop's
+    /// information about either topic is out of date. Throws if the node refuses to create the dead-letter topic.
     private func deadLetterTopic(_ name: TopicName, of topic: TopicName, _ turn: inout Turn) throws(Refusal)
         -> TopicDefinition?
     {

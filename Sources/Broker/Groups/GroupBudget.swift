@@ -16,8 +16,8 @@ import Model
 /// A group without members is *idle*. Its entries are counted separately, so that they do not slow down the user's
 /// other groups. If a user's idle groups have too many entries, the oldest of these groups forget theirs.
 struct GroupBudget {
-    /// Identifies the user who is charged for entries. It holds a hash of the name, because a name can be slow to
-    /// compare.
+    /// Identifies the user whose budget pays for a group's memory. It stores a hash of the user name, because names can
+    /// be slow to compare.
     struct Account: Hashable {
         /// The account of the groups that have not sent a message yet.
         static let nobody = Account(user: nil)
@@ -40,7 +40,8 @@ struct GroupBudget {
     /// The longest time that a read counts toward the limit on concurrent reads. A read can take much longer if it
     /// waits for a repair or for disk space.
     private static let slowRead: Duration = .seconds(1)
-    /// The lower limit of ``fairShare(isOnMemoryTopic:)``. A smaller read would be hardly any cheaper.
+    /// The minimum result of ``fairShare(isOnMemoryTopic:)``, in bytes. Reading less than this from the log would cost
+    /// almost as much.
     private static let smallestShare = 8 << 10
 
     private let byteLimit: Int
@@ -78,8 +79,9 @@ struct GroupBudget {
         idleEntries.set(isIdle ? count : 0, of: key, chargedTo: account)
     }
 
-    /// Returns an idle group that must forget its entries, and stops counting its entries and messages. Returns nil if
-    /// the account is within its limit.
+    /// If the account's idle groups (those without members) track too many messages, removes the oldest of these groups
+    /// from the budget and returns it. The caller must free that group's entries. Returns nil if the account is within
+    /// its limit.
     mutating func nextToForget(of account: Account) -> GroupKey? {
         guard idleEntries.sum(of: account) > entryLimit, let key = idleEntries.removeFirst(of: account) else {
             return nil
@@ -114,8 +116,8 @@ struct GroupBudget {
         if bytes > 0 { holders[new].append(key) }
     }
 
-    /// Returns a group that must unload its messages, and stops counting them. Returns nil if the loop is within
-    /// both limits.
+    /// Returns a group that must free the messages it holds in memory, and removes their size from the budget. Returns
+    /// nil if neither the memory topics nor the disk topics exceed `byteLimit`.
     mutating func nextToUnload() -> GroupKey? {
         if memoryTopicBytes.total > byteLimit, let account = memoryTopicBytes.largestAccount() {
             return memoryTopicBytes.removeFirst(of: account)
@@ -154,12 +156,13 @@ struct GroupBudget {
 
     mutating func endRead(_ id: ReadID) { reads[id] = nil }
 
-    /// Stops counting the reads that are slow, so that they do not hold up other groups.
+    /// Stops counting slow reads towards the limit on concurrent reads, so that they do not hold up other groups.
     mutating func releaseSlowReads(at now: MonotonicTime) {
         for (id, time) in reads where time <= now { reads[id] = nil }
     }
 
-    /// Returns the latest time at which the next waiting group can start its read; nil if no group waits.
+    /// Returns when the next waiting group may start its read; nil if no group waits. The group may start sooner if a
+    /// running read finishes before then.
     func nextReaderTime(at now: MonotonicTime) -> MonotonicTime? {
         guard !waitingReaders.isEmpty else { return nil }
         return reads.count < readLimit ? now : reads.values.min()

@@ -2,11 +2,12 @@
 struct GroupCharges {
     typealias Account = GroupBudget.Account
 
-    /// Decides which group of an account must give up the resource first.
+    /// The order in which an account's groups must free memory when a limit is exceeded.
     enum Order {
         /// The group that has used the resource the longest.
         case oldestFirst
-        /// A group from the largest size class. The size doubles from one class to the next.
+        /// One of the groups that use the most. Amounts are compared only roughly, in size classes that are a factor of
+        /// 2 apart.
         case largestFirst
     }
 
@@ -17,7 +18,8 @@ struct GroupCharges {
     }
 
     private let order: Order
-    /// The groups that use nothing are left out, and so are their accounts.
+    /// How much each group uses, and which account is charged for it. A group that uses nothing has no entry. Likewise,
+    /// an account that uses nothing has no entry in `balances`.
     private var charges: [GroupKey: (account: Account, amount: Int)] = [:]
     private var balances: [Account: Balance] = [:]
     private(set) var total = 0
@@ -61,7 +63,8 @@ struct GroupCharges {
     /// Returns the account that uses the most. This visits every account.
     func largestAccount() -> Account? { balances.max { $0.value.sum < $1.value.sum }?.key }
 
-    /// Stops counting the account's group that is first in the ``Order``, and returns that group.
+    /// Chooses one of the account's groups to give up the resource, according to ``Order``. Stops counting that group,
+    /// and returns it.
     mutating func removeFirst(of account: Account) -> GroupKey? {
         guard let key = balances[account]?.groups.max(by: { $0.key < $1.key })?.value.first else { return nil }
         remove(key)

@@ -28,8 +28,8 @@ package struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// Acknowledgements that reached this node after another node had taken over the partition, or shortly before the
-    /// group forgot its entries. They are not in the group's record yet.
+    /// Acknowledgements that must still be saved in the group's record, although this dispatcher no longer tracks their
+    /// messages. Either another node has taken over the partition, or the group has dropped its entries to save memory.
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
@@ -37,8 +37,8 @@ package struct GroupDispatcher {
     private var paused = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
-    /// The account that is charged for the group's entries. It belongs to the user who last got a message, or who
-    /// joined the group while it had no members.
+    /// The user whose budget pays for the messages that this group tracks (``entryCount``). When a member joins an
+    /// empty group, this is that member's user. After that, it is the user who most recently got a message.
     private(set) var account = GroupBudget.Account.nobody
     /// The highest ``entryCount`` since ``freeSpareCapacity()`` last rebuilt the containers.
     private var peakEntryCount = 0
@@ -247,8 +247,9 @@ package struct GroupDispatcher {
         loadedBytes = 0
     }
 
-    /// Rebuilds the containers once three quarters of the entries are gone. A container never shrinks by itself, so an
-    /// idle group would keep the memory of its longest queue.
+    /// Rebuilds the dispatcher's collections once the number of messages has fallen to a quarter of its peak. A
+    /// collection never shrinks by itself, so an idle group would otherwise keep all the memory that it needed at the
+    /// peak.
     mutating func freeSpareCapacity() {
         peakEntryCount = max(peakEntryCount, entryCount)
         guard peakEntryCount > Self.keptCapacity, entryCount <= peakEntryCount / 4 else { return }
@@ -280,7 +281,8 @@ package struct GroupDispatcher {
         return loaded
     }
 
-    /// Returns the highest offset among the unloaded messages of a partition, apart from those in flight.
+    /// Returns the highest offset among a partition's queued messages whose content is not in memory. Ignores messages
+    /// that are in flight.
     func lastUnloadedOffset(of partition: Partition) -> UInt64? {
         var last: UInt64?
         func visit(_ work: Work) {
@@ -292,10 +294,11 @@ package struct GroupDispatcher {
         return last
     }
 
-    /// Reloads messages from a page that covers the given offsets of `partition`. Removes the unloaded messages that
-    /// the log no longer has, for example because they have expired.
+    /// Restores the content of messages that were dropped from memory. `page` comes from the log, and covers the given
+    /// offsets of `partition`. If the log no longer has a message, for example because it has expired, the message is
+    /// removed.
     ///
-    /// - Returns: the reloaded messages that have used up their attempts. The caller must write their dead letters.
+    /// - Returns: the restored messages that have no delivery attempts left. The caller must write their dead letters.
     mutating func reload(from page: TopicPage, of partition: Partition, covering offsets: ClosedRange<UInt64>) -> [Work]
     {
         var items: [UInt64: Sequenced] = [:]

@@ -41,7 +41,7 @@ package struct GroupMemberships {
         self.location = location
     }
 
-    /// Whether no connection is in a group, or has messages to acknowledge.
+    /// True if no connection is in a group, and no connection has messages left to acknowledge.
     var isEmpty: Bool { clients.isEmpty }
 
     /// The group through which a connection receives a topic's messages; nil if it is in none.

@@ -98,7 +98,7 @@ package struct GroupReadPosition {
         skipped = alreadyRead
     }
 
-    /// Whether the group must not enqueue a message when it reads the message again.
+    /// Whether the group must skip this message when it rereads the log, instead of queueing the message again.
     package func skips(_ offset: UInt64, of partition: Partition) -> Bool { skipped.contains(offset, of: partition) }
 
     /// Replaces the offsets to skip.

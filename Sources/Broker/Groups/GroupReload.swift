@@ -6,7 +6,8 @@ package struct GroupReload {
     let partition: Partition
     /// The offset of the first message that the read asks for.
     private let first: UInt64
-    /// A local sequence number. A missing message counts as gone only if the read has reached this number.
+    /// The local sequence number that the read must reach before a missing message counts as gone. If the read ends
+    /// earlier, the message may just not be in the log yet.
     private let through: UInt64
 
     package init(id: ReadID, partition: Partition, first: UInt64, through: UInt64) {
@@ -16,7 +17,8 @@ package struct GroupReload {
         self.through = through
     }
 
-    /// Returns a request for only what the group needs, and no more than it can expect to keep in memory.
+    /// Returns the log read that reloads the messages. It asks for no more messages than the group needs, or than fit
+    /// within `limits`.
     ///
     /// - Parameter lastUnloaded: the highest offset that the group needs.
     package func read(of topic: TopicName, lastUnloaded: UInt64?, within limits: (messages: Int, bytes: Int))
@@ -34,8 +36,8 @@ package struct GroupReload {
     /// Returns nil if the page covers nothing, so the read must be repeated.
     package func offsets(coveredBy page: TopicPage) -> ClosedRange<UInt64>? {
         if page.cursor[partition] >= first { return first...page.cursor[partition] }
-        // While the disk rejects writes, a read ends at the last written record. So a missing message may just not be
-        // written yet.
+        // The page lacks the message at `first`. Treat the message as gone only if the read has reached `through`. If
+        // the read ended earlier, the disk may be rejecting writes, and the message may not be in the log yet.
         return !page.more && page.reached >= through ? first...first : nil
     }
 }

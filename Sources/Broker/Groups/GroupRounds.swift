@@ -64,7 +64,7 @@ package struct GroupRounds {
     /// Lets several groups dispatch in the next round. Does not schedule that round.
     package mutating func deferDispatch(of keys: some Sequence<GroupKey>) { deferred.formUnion(keys) }
 
-    /// Makes the deferred groups due. They queue behind the groups that are left from earlier rounds.
+    /// Moves the deferred groups to the end of the dispatch queue, behind any groups left over from earlier rounds.
     package mutating func queueDeferred() {
         for key in deferred.sorted() { due.append(key) }
         deferred = []

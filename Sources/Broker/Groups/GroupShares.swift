@@ -28,8 +28,8 @@ package struct GroupShares {
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The latest time at which partitions must next be assigned to nodes. Each start or stop of a node postpones this
-    /// work, but never beyond this time.
+    /// The hard deadline for the next assignment of partitions to nodes. Whenever a node starts or stops, the
+    /// assignment is postponed, but never beyond this time.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -51,8 +51,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // Each node dispatches the partitions that it writes. The last assignment matters only for a partition whose
-        // writer is no longer alive.
+        // Each node dispatches the partitions that it writes. If a partition's writer is no longer alive, check whether
+        // the partition was assigned to this node.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 

@@ -1,6 +1,7 @@
 import Model
 
-/// Counts the queue groups without acknowledgements that each user has joined on one event loop, by topic.
+/// Counts how many queue groups each user has joined in each topic, on one event loop. Groups that use acknowledgements
+/// are not counted.
 struct JoinedGroups {
     private struct Scope: Hashable {
         let user: String
@@ -10,7 +11,8 @@ struct JoinedGroups {
     /// The number of the user's members in each group.
     private var memberCounts: [Scope: [GroupKey: Int]] = [:]
 
-    /// Whether the user would be in at most `limit` groups of the topic after joining this one.
+    /// Whether the user may join this group without exceeding `limit` groups in the topic. Only groups without
+    /// acknowledgements count.
     func hasRoom(for key: GroupKey, user: String, limit: Int) -> Bool {
         guard !key.acknowledges, let groups = memberCounts[Scope(user: user, topic: key.topic)] else { return true }
         return groups.count < limit || groups[key] != nil

@@ -156,7 +156,7 @@ final class QueueGroupHandler {
         groups.memberChanged(event, &context.topics, &turn)
     }
 
-    /// Starts a new topic's queue groups that do not use acknowledgements.
+    /// Called when a topic is created. Starts the topic's queue groups, except those that use acknowledgements.
     func topicCreated(_ topic: TopicName) { groups.topicCreated(topic, context.topics) }
 
     /// Removes the groups of a deleted topic.

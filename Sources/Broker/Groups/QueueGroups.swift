@@ -45,8 +45,8 @@ package struct QueueGroups {
         deadLetters = DeadLetterQueue(settings: settings.groups)
     }
 
-    /// Whether this loop dispatches messages for no group. If so, the caller needs to pass on only the messages of
-    /// `$groups`.
+    /// True if this loop has no groups to dispatch messages for. The caller can then skip all messages except those of
+    /// the topic `$groups`.
     package var isEmpty: Bool { keysOfTopics.isEmpty }
 
     /// How many groups have a record in `$groups`. Only groups that use acknowledgements have one.
@@ -213,7 +213,8 @@ package struct QueueGroups {
         let state = topics[topic]
         if dispatcher.position.after < state.lastSequence, !state.isCovered(by: dispatcher.position.readThrough) {
             let allowed = allowance(of: key)
-            // The recent messages are enqueued all at once. If the group may not take that many, it reads from the log.
+            // Take the unread messages from the in-memory buffer `recent`, but only if the group may queue all of them
+            // at once. Otherwise, read them from the log.
             guard let recent = state.recent.after(dispatcher.position.after),
                 !allowed.isReduced || recent.count <= allowed.waiting
             else {
@@ -249,7 +250,7 @@ package struct QueueGroups {
         guard dispatchers[key]?.position.endRead(id) == true else { return }
         guard case .success(let page) = result else { return retryRead(of: key, &turn) }
         for gap in page.gaps where gap.from <= gap.to && shares.includes(gap.partition, of: key) {
-            // The offsets can come from a peer, so they must not be able to overflow the counter.
+            // Clamp the size of the gap. Its offsets can come from a peer, and huge values would overflow the counter.
             skippedCount += UInt64(UInt32(clamping: gap.to - gap.from)) + 1
         }
         for item in page.messages {
@@ -268,7 +269,8 @@ package struct QueueGroups {
 
     // MARK: Limiting memory
 
-    /// Counts a group's entries and loaded messages. Then unloads groups until the loop is within its limit.
+    /// Records a group's current memory use in `budget`. If a limit is exceeded, makes groups drop messages from memory
+    /// until the event loop is within its limits again.
     private mutating func limitMemory(after key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         dispatchers[existing: key].freeSpareCapacity()
@@ -283,8 +285,8 @@ package struct QueueGroups {
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
     }
 
-    /// Frees the entries of a group without members. The group goes back to its saved progress, as after a restart. So
-    /// it loses no message, but it counts the delivery attempts from the start.
+    /// Frees memory by dropping the queued messages of a group that has no members. The group goes back to its saved
+    /// progress, as after a restart, and later reads the messages again. Their counts of delivery attempts are reset.
     private mutating func forgetEntries(of key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil, let record = records[key] else { return }
         // Keep the latest acknowledgements for the next record.
@@ -294,8 +296,8 @@ package struct QueueGroups {
         dispatchers[existing: key].dropWaiting { _ in true }
         dispatchers[existing: key].freeSpareCapacity()
         rewind(key, partitions(of: key, topics), &topics)
-        // A member may join before the next record is written. It must not get the settled messages again, nor those
-        // that are about to become dead letters.
+        // A member may join before the group's progress is saved again. Make sure that the member gets neither the
+        // messages that are already settled nor those that are about to become dead letters.
         var skipped = settled
         for work in deadLetters.letters(of: key) {
             skipped.insert(after: work.offset - 1, through: work.offset, of: work.partition)
@@ -303,7 +305,8 @@ package struct QueueGroups {
         dispatchers[existing: key].position.skipOnly(skipped)
     }
 
-    /// Reads an unloaded message, and those after it, from the log. Does nothing if the group is already reloading.
+    /// Reads a message back from the log after its content was dropped from memory. Also reads the messages that follow
+    /// it. Does nothing if the group already has such a read in progress.
     private mutating func reload(_ work: GroupDispatcher.Work, of key: GroupKey, _ topics: Topics, _ turn: inout Turn) {
         guard dispatchers[existing: key].reload == nil, let id = beginRead(for: key, &turn) else { return }
         let reload = GroupReload(
@@ -339,7 +342,8 @@ package struct QueueGroups {
         return id
     }
 
-    /// Schedules a round for the groups that wait to start a read. They then continue even if no running read ends.
+    /// Sets a timer to resume the groups that are waiting for their turn to read the log. Without the timer, they would
+    /// have to wait until one of the running reads finishes.
     private mutating func scheduleReaders(_ turn: inout Turn) {
         guard let time = budget.nextReaderTime(at: turn.now.monotonic) else { return }
         rounds.schedule(at: max(time, turn.now.monotonic + .milliseconds(1)), &turn)
@@ -359,7 +363,8 @@ package struct QueueGroups {
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         turn.countUpdates(1)
-        // Unload last, so that a group can send what it has just read even if memory is short.
+        // Enforce the memory limit only after dispatching. Otherwise, the messages that the group has just read could
+        // be dropped from memory before they are sent.
         defer { limitMemory(after: key, &topics, &turn) }
         if !dispatchers[existing: key].exhausted.isEmpty, let limit = deadLetters.allowance(of: key) {
             let letters = dispatchers[existing: key].removeLoadedExhausted(atMost: limit)
@@ -533,7 +538,8 @@ package struct QueueGroups {
     /// 5. ``endRound(_:_:)``
     package mutating func beginRound(at now: MonotonicTime) -> Bool { rounds.beginRound(at: now) }
 
-    /// How much work the waiting groups may do in one turn, in the units of `Turn.servedReceivers`.
+    /// Limits the work of dispatching waiting messages in one call of `endRound`. The work is measured in deliveries
+    /// (see `Turn.servedReceivers`).
     private static let workPerTurn = 1_024
 
     /// Dispatches waiting messages, up to the work limit of one turn, and schedules the next round.
@@ -557,17 +563,17 @@ package struct QueueGroups {
 
     mutating func keepDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey) { deadLetters.append(work, of: key) }
 
-    /// Gives a dead letter that the node cannot store back to its group, and stalls the group. The letter must not stay
-    /// in the queue that all groups share, because a full queue stops all of them.
+    /// Called when the node cannot store a dead letter. Returns the letter to its group, and marks the group as
+    /// stalled. The letter must leave the shared ``DeadLetterQueue``: if that queue filled up, all groups would stop.
     mutating func deadLetterRefused(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
         dispatchers[existing: key].appendExhausted(work)
         deadLetters.stall(key, at: turn.now.monotonic)
-        // The end of the round then counts the letter towards the group's memory.
+        // Queue the group for the next dispatch round, which also counts the dead letter towards the group's memory.
         rounds.deferDispatch(of: key)
     }
 
-    /// Whether a dead letter of this group was refused so recently that no other should be tried yet.
+    /// Whether the group must wait before it tries to write a dead letter, because a recent attempt was refused.
     func isWaitingToRetry(_ key: GroupKey) -> Bool { deadLetters.isWaitingToRetry(key) }
 
     package mutating func deadLetterWritten(of key: GroupKey, _ turn: inout Turn) {
@@ -646,9 +652,9 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // This node takes over the partitions of a peer that seems dead. But while that peer is back, even briefly,
-            // this node skips the messages in those partitions. Read the partitions again, so that the skipped messages
-            // are not lost.
+            // This node takes over the partitions of a peer that seems dead. If the peer comes back, even briefly, this
+            // node skips the messages in those partitions during that time. Read the partitions again, so that the
+            // skipped messages are not lost.
             let stale = before.filter { returned.contains($0.origin) }
             dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
             rewind(key, own.subtracting(before.subtracting(stale)), &topics)

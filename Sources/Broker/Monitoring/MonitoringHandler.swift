@@ -165,8 +165,8 @@ package final class MonitoringHandler {
     /// Handles a request to report events for a trace.
     func watch(_ order: TraceOrder, _ turn: inout Turn) { monitoring.watches.watch(order, view, &turn) }
 
-    /// Stops sending events to traces whose ``TraceOrder`` has expired. An order expires unless the trace sends it
-    /// again in time.
+    /// Stops sending events to the traces that have expired. To stay active, a trace must resend its ``TraceOrder``
+    /// regularly.
     func endExpiredOrders(_ turn: inout Turn) { monitoring.watches.endExpiredOrders(&turn) }
 
     /// Remembers that a subscription was refused, and reports it to traces.

@@ -167,7 +167,7 @@ package struct TraceID: Hashable, Sendable {
 package struct TraceOrder: Equatable, Sendable {
     package let id: TraceID
     package let subject: TraceSubject
-    /// Whether the event loop must report if the traced topic's subscribers currently receive its messages.
+    /// If true, the event loop must report whether the traced subscribers are currently receiving messages.
     package var explains: Bool
     /// Whether the loop must keep sending trace events for new messages. To end a trace, send an order in which both
     /// `follows` and `explains` are false.

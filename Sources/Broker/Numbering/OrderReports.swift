@@ -51,8 +51,8 @@ package struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the waiting reports of message order to `nodes`. Also sends a reminder for up to `limit` topics, because
-    /// peers forget a topic's order unless it is reported regularly.
+    /// Sends the queued reports to `nodes`. Each report says in which order a topic's messages arrived on this node.
+    /// Also renews the reports of up to `limit` topics, because peers forget an order unless it is reported regularly.
     package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {

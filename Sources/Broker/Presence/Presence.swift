@@ -23,7 +23,8 @@ package struct Presence {
     /// For each topic, the latest event that its observers have not been sent. In a topic with many members, they get
     /// the number of members after a delay, instead of an event for each join and leave.
     private var withheld: [TopicName: PresenceEvent] = [:]
-    /// The topics whose member count was sent before its timer fired. The timer is still running.
+    /// The topics whose member count was sent early, without waiting for the `.presenceCount` timer. That timer is
+    /// still running.
     private var earlyCounts: Set<TopicName> = []
     /// The connections that receive typing events, in the order in which they subscribed.
     private var typingObservers = FilterTree<ConnectionList>()
@@ -178,7 +179,8 @@ package struct Presence {
     /// - Returns: false if the limit is exceeded.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         guard let names = members[participant.connection]?.keys else { return true }
-        // Sorting is slow, and a client can repeat a refused login as often as it likes. So check the limits first.
+        // Check the limits before sorting the names. Sorting is slow, and a client could otherwise keep the loop busy
+        // by repeating a refused login.
         guard names.allSatisfy({ rates.allows(participant, in: $0, at: now) }) else { return false }
         return names.sorted().allSatisfy { rates.charge(participant, in: $0, at: now) }
     }
@@ -237,10 +239,12 @@ package struct Presence {
 
     private mutating func notifyObservers(of event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
-        // This event makes a withheld one outdated, so a later observer must not get that one.
+        // If the topic has no observers, drop any earlier event that is waiting in `withheld`. That event is now
+        // outdated, and must not reach a client that starts observing later.
         guard let observers = observers[name] else { return dropWithheld(name, &turn) }
-        // Clients fetch the member list whenever an event follows a member count. So send an early count only once per
-        // timer period, and hold back further events until the timer fires.
+        // A client fetches the whole member list whenever it gets a member count and then an event. To limit these
+        // fetches, send the count ahead of its timer at most once. If that has already happened and another event is
+        // withheld, withhold this event too until the timer fires.
         let mustWait = withheld[name] != nil && earlyCounts.contains(name)
         guard event.count <= settings.presence.listedMembers, !mustWait else {
             if withheld.updateValue(event, forKey: name) == nil, !earlyCounts.contains(name) {
@@ -273,7 +277,8 @@ package struct Presence {
         guard let event = withheld.removeValue(forKey: name) else { return }
         for connection in observers[name] ?? ConnectionList() {
             turn.emit(.notify(connection, .presenceCount(name, event.count)))
-            // If the topic is small again, clients need an event. Only that makes them fetch the member list.
+            // If the topic again has few enough members to list them, also send a presence event. Clients fetch the
+            // member list after an event, but not after a count.
             if event.count <= settings.presence.listedMembers { turn.emit(.notify(connection, .presence(event))) }
         }
     }
@@ -410,7 +415,7 @@ package struct Presence {
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
         announceDepartures(from: name, &turn)
-        // The observers of a new topic with this name must not get an event of the old one.
+        // Drop the topic's unsent event. If the topic is created again, its new observers must not get that event.
         dropWithheld(name, &turn)
     }
 

@@ -201,7 +201,8 @@ final class PresenceHandler {
 
     /// Returns the reason why a subscription with these options cannot be added; nil if it can.
     func refusal(of options: OccupancyOptions, for filter: TopicFilter, from address: AddressKey) -> Refusal? {
-        // Most subscriptions are not counted, and calling `presence` would copy all its state.
+        // Check for `.counted` here, because calling a method of `presence` would copy all its state. Most
+        // subscriptions do not have this option.
         options.contains(.counted) ? presence.refusal(of: options, for: filter, from: address) : nil
     }
 

@@ -6,7 +6,9 @@ import Model
 /// - A subscriber that wants every message is on the topic's list of live receivers.
 /// - For a subscriber with filters, each message is checked individually.
 /// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``).
-/// - If this loop has fallen behind, subscribers of costly messages also read from the log (``DeliveryLag``).
+///
+/// If the loop itself falls behind, it also makes subscribers read from the log if their subscriptions are expensive to
+/// check (``DeliveryLag``).
 final class Deliverer: RecordDeliverer {
     private let context: ShardContext
     private let consumers: Consumers
@@ -24,7 +26,8 @@ final class Deliverer: RecordDeliverer {
     /// Swift's exclusivity checks are off. The backlog calls no other code, so accesses never overlap.
     @exclusivity(unchecked) private var backlog: DeliveryBacklog
     private let fence: DeliveryFence
-    /// The local sequence number of the last record that the oldest waiting input needs. See ``WaitingInputs``.
+    /// Delivery stops after the record with this local sequence number, so that later records do not overtake the
+    /// ``WaitingInputs``. The value is `.max` if no input is waiting.
     private var inputLimit = UInt64.max
 
     init(
@@ -144,8 +147,9 @@ final class Deliverer: RecordDeliverer {
         catchUp.postponeIndividualFeeds(of: topic, postponement, judgingBy: message, until: lag.overloadEnd, &turn)
     }
 
-    /// Delivers one message, and returns how many subscriptions or conditions it has checked one by one. A slow
-    /// check counts as several. If the topic's messages are numbered, `item` gets its number.
+    /// Delivers one message. If the topic numbers its messages, also stores the message's number in `item`.
+    ///
+    /// - Returns: how many subscriptions or conditions were checked individually. A slow check counts as several.
     private func deliver(_ item: inout Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Int {
         let partition = item.record.partition(of: message)
         let head = context.topics[topic].delivered[partition]
@@ -218,7 +222,8 @@ final class Deliverer: RecordDeliverer {
         if deliverMailbox(moment.batch, through: moment.sequence, &turn) { raiseHeads(moment.heads, of: name) }
     }
 
-    /// Delivers the records that were in the mailbox when the log ended at `sequence`. Returns false if some remain.
+    /// Delivers `batch`, the records taken from the mailbox. `sequence` is the log's last local sequence number at the
+    /// time when they were taken. Returns false if some records are still undelivered.
     private func deliverMailbox(_ batch: [Sequenced], through sequence: UInt64, _ turn: inout Turn) -> Bool {
         startDelivery(of: batch, &turn)
         guard !isBehind else { return false }
@@ -250,9 +255,11 @@ final class Deliverer: RecordDeliverer {
 
     func holdRecords(after sequence: UInt64?) { inputLimit = sequence ?? .max }
 
-    /// Whether the next record in the backlog must wait for an input.
+    /// Whether the next record in the backlog must wait, because the event loop has to handle an earlier input first.
+    /// See ``WaitingInputs`` and ``DeliveryFence``.
     var isHeld: Bool { hasBacklog && backlog.records[backlog.start].sequence > limit }
 
-    /// Read this after taking records from the mailbox, because the fence may rise at any time.
+    /// The highest local sequence number that may be delivered now. Read it after taking records from the mailbox,
+    /// because another thread can hold records back at any time (``DeliveryFence``).
     private var limit: UInt64 { min(inputLimit, fence.limit) }
 }

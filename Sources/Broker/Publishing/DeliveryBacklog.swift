@@ -24,8 +24,9 @@ struct DeliveryBacklog {
     /// number.
     let receiversPerStep: Int
 
-    /// Replaces ``receiversPerStep`` when a request needs a record and cannot wait. A limit is still needed, because
-    /// the effects of a turn stay in memory until the turn ends.
+    /// The limit that applies instead of ``receiversPerStep`` when a request depends on an undelivered record and
+    /// cannot wait. Even then a limit is needed, because the output for all receivers stays in memory until the
+    /// ``Turn`` ends.
     var receiversPerUrgentTurn: Int { max(receiversPerStep, 16_384) }
 
     private(set) var records: [Sequenced] = []

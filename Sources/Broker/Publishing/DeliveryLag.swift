@@ -27,23 +27,27 @@ struct DeliveryLag {
     private(set) var overloadEnd: UInt64 = 0
     /// How many costly messages of each topic the loop has delivered during the overload.
     private var messageCounts: [TopicName: Int] = [:]
-    /// For each topic owner, the steps spent on that owner's topics during the overload.
+    /// For each topic owner, the work spent on delivering messages of that owner's topics during the overload. The unit
+    /// is steps (see ``DeliveryLag``).
     private var ownerSteps: [String: Int] = [:]
 
     init(limits: ShardSettings.LagSettings) { self.limits = limits }
 
-    /// Which subscribers of a message must switch to the log; nil if none must.
+    /// Decides which subscribers of a message must stop getting live deliveries, and read from the log instead. Returns
+    /// nil if all of them can stay on live delivery.
     ///
-    /// - Parameter checks: how many checks the message needs.
+    /// - Parameter checks: the work of matching the message against the subscriptions, as a number of checks.
     func postponement(_ sequence: UInt64, of topic: TopicDefinition, checks: Int) -> Postponement? {
         guard sequence < overloadEnd, checks >= limits.costlyChecks else { return nil }
-        // Choosing the subscribers is costly too, so do not do it for every message.
+        // Choosing which subscribers to switch to the log is expensive, so do it only once every `burstMessages`
+        // messages.
         guard let count = messageCounts[topic.name], count.isMultiple(of: limits.burstMessages) else { return nil }
         return ownerSteps[topic.owner, default: 0] >= limits.userSteps
             ? .users(withChecks: limits.costlyChecks) : .connections(withChecks: limits.costlyChecks)
     }
 
-    /// Call this after delivering a costly message, if more records are waiting.
+    /// Counts the work spent on a message, in order to detect that the loop is overloaded. Call it after delivering a
+    /// costly message, if more records are waiting.
     mutating func count(_ sequence: UInt64, of topic: TopicDefinition, checks: Int, sends: Int, _ ledger: any Ledger) {
         let steps = checks + sends * Self.stepsPerSend
         guard sequence >= overloadEnd else {
@@ -62,16 +66,16 @@ struct DeliveryLag {
     }
 }
 
-/// Which subscribers of a topic must switch to the log.
+/// Selects the subscribers of a topic that must stop getting live deliveries, and read from the log instead.
 enum Postponement {
     /// The connections whose subscriptions need at least this many checks for each message.
     case connections(withChecks: Int)
     /// The users whose subscriptions need at least this many checks for each message.
     case users(withChecks: Int)
 
-    /// Returns the sessions that must switch.
+    /// Returns the sessions that must switch from live delivery to reading from the log.
     ///
-    /// - Parameter checks: returns how many checks a session needs for each message.
+    /// - Parameter checks: returns how many checks it takes to match one message against a session's subscriptions.
     func select(from indexes: [SessionIndex], in sessions: Sessions, checks: (SessionIndex) -> Int) -> [SessionIndex] {
         func select<Key: Hashable>(by key: (SessionIndex) -> Key, reaching least: Int) -> [SessionIndex] {
             var totals: [Key: Int] = [:]

@@ -30,7 +30,8 @@ final class Publisher {
     /// Returns an empty batch. End it with ``endBatch(_:_:)``.
     func beginBatch() -> PublishBatch { exchange(&spareBatch, with: PublishBatch()) }
 
-    /// Sequences the rest of a batch, and keeps its memory for the next one.
+    /// Sequences the publishes that are still in `batch`. Keeps the batch's storage so that the next batch can reuse
+    /// it.
     func endBatch(_ batch: inout PublishBatch, _ turn: inout Turn) {
         sequence(&batch, &turn)
         swap(&batch, &spareBatch)
@@ -55,7 +56,8 @@ final class Publisher {
                 connection: connection, reference: reference, topic: publish.topic, acknowledgement: level)
         }
         if let refusal { return batch.refuse(entry, refusal) }
-        // Only a message with headers can be retained, and only a system topic can get the report of a schedule.
+        // Table rows, retained messages and schedule reports need more checks. This test catches all three, because a
+        // retained message always has headers, and a schedule report always goes to a system topic.
         guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
             return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
         }
@@ -64,9 +66,10 @@ final class Publisher {
         batch.entries.append(entry)
     }
 
-    /// Stages a message that may need more work: a table row, a retained message, or the report of a schedule.
+    /// Prepares a message that needs extra checks before it joins the batch: a table row, a retained message, or the
+    /// report of a schedule.
     ///
-    /// Other messages do not get here. A check that applies to all messages belongs in ``PublishValidator``.
+    /// Ordinary messages bypass this method, so put checks for all messages in ``PublishValidator``.
     @inline(never)
     private func stageWithChecks(
         _ publish: Command.Publish, to definition: TopicDefinition?, _ entry: PublishBatch.Entry,
@@ -153,7 +156,7 @@ final class Publisher {
             // The connection may have closed while its publish was queued.
             guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
             context.sessions[sessionIndex].noteWrite(receipt.sequence)
-            // A user who has sent a message has stopped typing.
+            // Sending a message ends the user's typing indicator.
             presence.stopTyping(entry.topic, entry.connection, &turn)
             let reply = Reply.published(entry.topic, receipt, entry.acknowledgement)
             switch entry.acknowledgement {

@@ -44,8 +44,8 @@ package struct FieldCatalog: Sendable {
         /// deeply to inspect.
         var isOpen = false
 
-        /// Whether the messages read so far do not reveal which fields exist below this path. If so, a query may use
-        /// any field name below the path.
+        /// Whether a query may use any field name below this path. This is allowed if the messages read so far do not
+        /// show which fields exist there.
         var letsAnyName: Bool { members.isEmpty && elements == nil && (isOpen || !isField) }
     }
 

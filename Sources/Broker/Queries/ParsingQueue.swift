@@ -3,8 +3,8 @@ import Model
 
 /// Limits how much SQL an event loop parses for all its connections, so that the loop has time for other work.
 ///
-/// When the limit is reached, connections wait in this queue. Their senders take turns, so a sender gains nothing by
-/// opening more connections.
+/// When the limit is reached, connections wait in this queue. They are grouped by *sender*: a user at an IP address.
+/// The senders take turns, so a sender gains nothing by opening more connections.
 struct ParsingQueue {
     /// Short and long statements have separate queues, so that a long statement never makes short ones pause.
     enum Length: Hashable {
@@ -25,7 +25,8 @@ struct ParsingQueue {
     private static let burstBytes = 16_384
 
     private let length: Length
-    /// The moment when the parsing time charged so far has elapsed.
+    /// The time until which the loop counts as busy with parsing. Each parsed statement moves this time forward by
+    /// `timePerByte` for each of its bytes.
     private var end = MonotonicTime.zero
     /// The senders that have waiting connections. The first one has the next turn.
     private var order: Deque<Sender> = []

@@ -5,7 +5,8 @@ package struct QueryChunk: Sendable {
     /// The number of this chunk, starting at 0. Chunks that only report progress are not counted.
     package let number: Int
     package let columns: [QueryColumn]
-    /// The field names that belong to the columns. They are the same in all chunks of a result.
+    /// The field names that each column has reserved, so that no other column uses them. They are the same in all
+    /// chunks of a result.
     package let reservedNames: ReservedNames
     /// The rows of this chunk. The list can be empty in the last chunk, and in chunks that only report progress.
     package let rows: [QueryRow]

@@ -39,7 +39,8 @@ final class QueryHandler {
         }
     }
 
-    /// Starts a session's next query, and charges both the connection and the event loop for parsing it.
+    /// Starts a session's next query. The query's size counts towards two limits on SQL parsing: the connection's and
+    /// the event loop's.
     private func runNextQuery(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         guard let next = queries.next(for: connection) else { return }
@@ -54,7 +55,8 @@ final class QueryHandler {
     func parsingIsDue(_ length: ParsingQueue.Length, _ turn: inout Turn) {
         while let connection = parsing[existing: length].next(&turn) {
             guard let sessionIndex = context.sessions.index(of: connection) else { continue }
-            // The client may have cancelled the waiting query, and its next query may belong in the other queue.
+            // Short and long statements wait in separate queues. Check that the next query belongs in this queue,
+            // because the client may have cancelled the query that was waiting here.
             if queries.peek(for: connection)?.lengthToParse == length { runNextQuery(sessionIndex, &turn) }
             runQueries(sessionIndex, &turn)
         }

@@ -11,7 +11,9 @@ package struct RunningQueries {
 
     /// The connections that may not start a query yet. See ``pause(_:afterParsing:_:)``.
     private var pausedConnections: Set<ConnectionID> = []
-    /// For each connection that has sent a query, the moment when the parsing time charged to it has elapsed.
+    /// Limits the rate at which each connection's SQL is parsed. Every query moves the connection's time forward by
+    /// ``ParsingQueue/timePerByte`` for each byte. If that time gets too far ahead of the clock, the connection's next
+    /// query must wait until then.
     private var parsingEnds: [ConnectionID: MonotonicTime] = [:]
 
     /// How many bytes of SQL a connection can send before it must pause.
@@ -71,7 +73,7 @@ package struct RunningQueries {
     /// Charges a connection for parsing `sql`. If it has sent a lot of SQL in a short time, delays its next query, so
     /// that the event loop can serve other clients. Many short statements count as much as one long statement.
     mutating func pause(_ connection: ConnectionID, afterParsing sql: String, _ turn: inout Turn) {
-        // A statement over the size limit is free, because the node refuses it without parsing it.
+        // Do not count a statement that exceeds the size limit, because the node refuses it without parsing it.
         let size = sql.utf8.count
         guard size <= SQLStatement.limit else { return }
         let now = turn.now.monotonic

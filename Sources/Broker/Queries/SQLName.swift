@@ -40,7 +40,7 @@ struct SQLQualifiers {
         var longest: (number: Int, partCount: Int)?
         var node = 0
         for (index, part) in parts.enumerated() {
-            // A part that was written in quotes can have several levels.
+            // A quoted part can contain dots, as in `"a.b"`, and then spans several levels of the tree.
             for level in Self.levels(of: SQLName(part)) {
                 guard let child = children[Edge(parent: node, level: level)] else { return longest }
                 node = child

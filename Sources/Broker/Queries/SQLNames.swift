@@ -81,8 +81,8 @@ extension SQLParser {
         return visible
     }
 
-    /// For each `SELECT`, whether it reads from something other than a topic, such as a subquery. The result is also
-    /// true for a `SELECT` if it is true for its `parent` scope.
+    /// For each `SELECT`, whether it can use columns from a source that is not a topic, such as a subquery. A nested
+    /// `SELECT` can also use the sources of its `parent` scope.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(SQLName(table.table.name)) {

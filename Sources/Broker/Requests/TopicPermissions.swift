@@ -4,8 +4,8 @@ import Model
 /// on every user's rights.
 package struct TopicPermissions: Equatable, Sendable {
     package let generation: UInt32
-    /// When and where the topic was created. A topic's owner and groups are fixed at creation, so comparing this stamp
-    /// makes it unnecessary to compare them.
+    /// When and where the topic was created. A topic's owner and groups are fixed at creation, so equal stamps imply
+    /// the same owner and groups.
     private let creation: Stamp
     private let mask: PermissionMask
 

@@ -148,8 +148,8 @@ package struct Session {
         var excessEntryCount = 0
 
         /// How much this subscription counts towards the limit
-        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``. Each pending cursor counts as 1 plus its number
-        /// of entries. The excess entries are added to that.
+        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``: 1 for each pending cursor, 1 for each entry in
+        /// those cursors, plus ``excessEntryCount``.
         var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
     }
 

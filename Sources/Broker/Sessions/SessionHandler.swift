@@ -145,7 +145,8 @@ final class SessionHandler {
             return turn.refuse(.invalidMessage(reason), connection, reference)
         }
         for node in context.peers.reachable { turn.emit(.peerMessage(.instruction(instruction), to: node, loop: 0)) }
-        // Do not rely on loop 0 to pass the instruction on. If that loop is busy, it would do so only after the reply.
+        // Send the instruction directly to every event loop of this node, instead of letting loop 0 forward it. If loop
+        // 0 were busy, the client could get its reply before the instruction was forwarded.
         var local = instruction
         local.isSentToEachLoop = true
         for loop in 0..<context.location.loops {

@@ -159,7 +159,8 @@ package struct Sessions {
         forgetUser(of: session)
         let grants = self[session].principal.grants
         self[session].principal = principal
-        // An assignment copies the principal's storage, which sessions can otherwise share.
+        // Skip the assignment if there are no grants. Sessions can share a principal's storage, and setting `grants`
+        // would trigger a copy-on-write.
         if !grants.isEmpty || !principal.grants.isEmpty { self[session].principal.grants = grants }
         noteUser(of: session)
         noteNewRights()

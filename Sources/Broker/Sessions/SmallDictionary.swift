@@ -52,7 +52,7 @@ struct SmallDictionary<Key: Hashable, Value> {
         }
     }
 
-    // These two use patterns, because `==` would copy the optional key.
+    // `hasFirst` and `isFirst` use pattern matching, because comparing the optional with `==` would copy the key.
     private var hasFirst: Bool { if case .some = firstKey { true } else { false } }
 
     @inline(__always)

@@ -43,7 +43,8 @@ enum Deadline: Hashable {
     case topicWork
     /// The next round of ``FeedSweeps`` is due.
     case feedSweeps
-    /// The next postponed feeds may start to catch up. See ``CatchUp``.
+    /// It is time to let more subscribers catch up on the messages that were postponed during an overload. See
+    /// ``CatchUp``.
     case postponedFeeds
     /// It is time to drop the ``ParsedPage``.
     case parsedPage

@@ -11,7 +11,7 @@ struct DeadlineQueue<Element: Hashable> {
         let element: Element
     }
 
-    /// A binary heap, ordered by time and then by number.
+    /// A binary heap, ordered by time. Entries with the same time keep the order in which they were scheduled.
     private var heap: [Entry] = []
     /// The index of each element in `heap`.
     private var heapIndexes: [Element: Int] = [:]

@@ -10,7 +10,8 @@ import Synchronization
 /// received the input and lowered the fence.
 package final class DeliveryFence: Sendable {
     private struct State {
-        /// One local sequence number for each queued input, in ascending order.
+        /// For each queued input, the local sequence number of the last record that may be delivered before that input.
+        /// The numbers are in ascending order.
         var positions = Deque<UInt64>()
         var lastSequence: @Sendable () -> UInt64 = { .max }
     }

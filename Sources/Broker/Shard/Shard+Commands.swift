@@ -10,10 +10,9 @@ extension Shard {
     /// Processes requests in order. Consecutive publishes get their sequence numbers as one batch.
     ///
     /// - Parameters:
-    ///   - mayStopEarly: whether to stop at the first request that must wait. A request must wait if it depends on
-    ///     undelivered records (``Prerequisite``). A request that could change a topic must also wait while too many
-    ///     topic changes are pending. A second request to authenticate waits too. If false, a request that depends on
-    ///     undelivered records is refused.
+    ///   - mayStopEarly: if false, a request that depends on undelivered records (``Prerequisite``) is refused. If
+    ///     true, processing stops at that request instead. Processing then also stops at a second request to
+    ///     authenticate. While too many topic changes are pending, it stops at any request that could change a topic.
     ///   - arrival: the local sequence number of the node's newest record when the requests arrived. The requests do
     ///     not wait for later records. When you retry the requests, pass the same number again.
     /// - Returns: the number of processed requests. It is 0 if the first request must wait.
@@ -46,7 +45,8 @@ extension Shard {
                     continue
                 }
             } else {
-                // Verifying a token can take a millisecond, so a second token waits for the next call.
+                // Stop at the second `authenticate` request, and leave it for the next call of `execute`. Verifying a
+                // token can take a millisecond.
                 if mayStopEarly, case .authenticate = command, exchange(&hasToken, with: true) { break }
                 publisher.sequence(&publishes, &turn)
             }
@@ -235,7 +235,8 @@ extension Shard {
     /// ``WaitingInputs``. Pass nil when no input waits.
     package func holdRecords(after sequence: UInt64?) { deliverer.holdRecords(after: sequence) }
 
-    /// Whether the next record must wait for an input. See ``holdRecords(after:)`` and ``DeliveryFence``.
+    /// Whether delivery is paused so that the next record does not overtake an earlier input to this event loop. See
+    /// ``holdRecords(after:)`` and ``DeliveryFence``.
     package var isDeliveryHeld: Bool { deliverer.isHeld }
 }
 

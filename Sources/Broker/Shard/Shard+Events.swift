@@ -75,9 +75,10 @@ extension Shard {
     /// lists of receivers. Do not reuse its index until the shard emits `.freeIndex`.
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
-    /// Removes the next feeds of closed sessions now, instead of in a later iteration of the event loop.
+    /// Runs the next round of cleanup for closed sessions now, instead of in a later iteration of the event loop. Each
+    /// round removes some of their feeds (the delivery state for each topic).
     ///
-    /// - Returns: false if there were none.
+    /// - Returns: false if there was nothing to clean up.
     package func freeClosedFeeds(into effects: inout [ShardEffect]) -> Bool {
         guard !closedSessions.isEmpty else { return false }
         var turn = beginTurn(taking: &effects)

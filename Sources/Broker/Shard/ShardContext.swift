@@ -28,8 +28,8 @@ package final class ShardContext {
     let ledger: any Ledger
     /// Returns whether the node can spare this many bytes for subscriptions.
     let hasMemory: (Int) -> Bool
-    /// Returns whether too many presence events wait for any event loop of the node. Clients may then leave topics and
-    /// groups, but may not join them or change their presence.
+    /// Returns true if at least one of the node's event loops has too many presence events in its queue. Clients may
+    /// then leave topics and groups, but may not join them or change their presence.
     let hasPresenceBacklog: () -> Bool
     /// Returns this event loop's ``GroupInbox/positions``.
     let groupInboxPositions: () -> Range<Int>
@@ -39,8 +39,8 @@ package final class ShardContext {
     package var sessions: Sessions
     package var topics: Topics
     var subscriptions: Subscriptions
-    /// Swift's exclusivity checks are off, because each message would need several. No access spans a call into another
-    /// part of the shard.
+    /// Swift's runtime exclusivity checks are off for speed: they would run several times for each message. That is
+    /// safe because no code calls another part of the shard while it accesses this property.
     @exclusivity(unchecked) var counters = ShardCounters()
 
     private unowned var recordDeliverer: (any RecordDeliverer)?

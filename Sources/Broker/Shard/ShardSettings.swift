@@ -98,17 +98,20 @@ package struct ShardSettings: Sendable {
         package let historyBytes = 1_048_576
     }
 
-    /// The limits on how far an event loop falls behind with its deliveries, in steps of work. See ``DeliveryLag``.
+    /// The limits on how far an event loop may fall behind with its deliveries. They are measured in *steps*: checking
+    /// one message against one subscription is one step. See ``DeliveryLag``.
     package struct LagSettings: Sendable {
         /// A message is costly if checking it against the subscriptions takes at least this many steps; default 16.
         package var costlyChecks = 16
-        /// A loop is overloaded if a record waits for this many steps; default 500,000, which takes 0.2 to 1 s.
+        /// An event loop is overloaded if it does this many steps of work while one record waits for delivery. The
+        /// default is 500,000 steps, which take 0.2 to 1 s.
         package var steps = 500_000
-        /// An overloaded loop still delivers this many messages of each topic; default 16. Reading only a few messages
-        /// from the log would cost more than delivering them.
+        /// How many messages of a topic an overloaded loop still delivers live before it makes subscribers catch up
+        /// from the log; default 16. For only a few messages, reading the log would cost more than live delivery.
         package var burstMessages = 16
-        /// An overloaded loop first postpones only connections with many subscriptions. After this many steps for one
-        /// owner's topics, it adds up the subscriptions of each user's connections instead; default 4 million.
+        /// An overloaded event loop makes connections with many subscriptions read from the log. Once the loop has
+        /// spent this many steps on one owner's topics, it gets stricter for those topics: it counts subscriptions per
+        /// user instead of per connection. Default 4 million.
         package var userSteps = 4_000_000
         /// Replaces ``steps`` while the loop's mailbox is filling up; default 65,536. A full mailbox makes the node
         /// refuse all writes.
@@ -219,10 +222,11 @@ package struct ShardSettings: Sendable {
         /// memory topics each have a limit of this size.
         package var memoryBytes = 32 << 20
         /// How many messages the queue groups of one user may track on one event loop, waiting or in flight; default
-        /// 32,768. From then on, ``waiting`` drops to 8 and ``window`` to 2 for these groups.
+        /// 32,768. Once the user reaches this limit, the user's groups get lower limits: 8 for ``waiting``, and 2 for
+        /// ``window``.
         package var entriesPerUser = 32_768
-        /// The maximum number of log reads that the queue groups of one event loop run at once; default 16. A read
-        /// stops counting after a second.
+        /// The maximum number of log reads that the queue groups of one event loop run at once; default 16. A read that
+        /// has run for a second no longer counts towards this limit.
         package var concurrentReads = 16
         /// The maximum number of unacknowledged messages per member of a queue group; default 64.
         package var window = 64
@@ -248,8 +252,8 @@ package struct ShardSettings: Sendable {
         /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
         /// longer than ``takeoverDelay``, because the node must first discover its peers.
         package let firstTakeover: Duration = .seconds(5)
-        /// How often the node saves an unchanged queue group again, counted in new records in the topic `$groups`;
-        /// default 10,000. `$groups` deletes its old records, so a group that was never saved again would be lost.
+        /// The node saves an unchanged queue group again after this many new records in the topic `$groups`; default
+        /// 10,000. Otherwise the group would be lost when `$groups` deletes its old records.
         package var refreshInterval: UInt64 = 10_000
         /// How long a group without members is remembered; default 14 days.
         package let lifetime: Duration = .seconds(14 * 86_400)

@@ -33,8 +33,8 @@ package struct Turn {
         servedReceivers += count * DeliveryBacklog.cost(of: message)
     }
 
-    /// Adds other work to `servedReceivers`, such as updating subscriptions or checking large filters. `count` is the
-    /// number of deliveries that would take as long.
+    /// Counts work other than deliveries, such as updating subscriptions or checking large filters, towards
+    /// `servedReceivers`. A `count` of 10 means that the work takes about as long as 10 deliveries.
     mutating func countUpdates(_ count: Int) { servedReceivers += count }
 
     // MARK: Effects

@@ -14,9 +14,10 @@ import Model
 /// Those later records must not overtake the input either. Otherwise a new queue group would miss its first messages.
 /// So the loop passes ``nextSequence`` to ``Shard/holdRecords(after:)``.
 package struct WaitingInputs {
-    /// The queue is full at this number of inputs. Inputs that have a limit of their own do not count.
+    /// The queue is full at this number of inputs. Inputs with `hasOwnLimit` do not count, because their number is
+    /// limited elsewhere.
     private static let limit = 65_536
-    /// The queue is also full at this total size of the inputs: 64 MiB.
+    /// The queue also counts as full when its inputs add up to this many bytes: 64 MiB.
     private static let byteLimit = 64 << 20
 
     private var inputs = Deque<(sequence: UInt64, bytes: Int, hasOwnLimit: Bool, run: () -> Void)>()
@@ -31,9 +32,9 @@ package struct WaitingInputs {
     /// The local sequence number of the last record that the oldest input needs; nil if no input waits.
     package var nextSequence: UInt64? { inputs.first?.sequence }
 
-    /// While the queue is full, the event loop postpones its clients' requests, because they could cause more inputs.
-    /// The queue still accepts inputs. The loop must not make room by force: the oldest input may need minutes of
-    /// deliveries.
+    /// While the queue is full, the event loop postpones its clients' requests, because they could cause more inputs. A
+    /// full queue still accepts inputs. The loop must not make room by running the oldest input at once: it would first
+    /// have to deliver all records that the input depends on, which can take minutes.
     package var isFull: Bool { count >= Self.limit || bytes >= Self.byteLimit }
 
     /// Queues the closure `run`. It waits until the shard has delivered all records up to the local sequence number
@@ -61,11 +62,12 @@ package struct WaitingInputs {
 }
 
 extension PeerMessage {
-    /// Whether a shard may handle this message at once, ahead of the ``WaitingInputs``. An acknowledgement depends on
-    /// no record. If it waited, its timeout could expire, and the message would be delivered again.
+    /// Whether a shard may handle this message at once, ahead of the ``WaitingInputs``. True for two kinds:
     ///
-    /// An instruction may take a right away, so it must not wait either. Any request that it causes is checked like a
-    /// client's request.
+    /// - An acknowledgement of a delivery. It does not depend on any record, and a delay could make the delivery time
+    ///   out and be repeated.
+    /// - A ``UserInstruction``, because it may revoke a right. If the instruction causes a request, that request is
+    ///   checked like a client's request.
     package var skipsWaitingInputs: Bool {
         switch self {
         case .deliveryAcknowledged, .instruction: true
@@ -114,8 +116,8 @@ extension Result<TopicPage, Refusal> {
     func lastRecordNeeded(for purpose: ReadPurpose?, from ledger: any Ledger) -> UInt64 {
         guard case .success(let page) = self else { return ledger.lastTopicChange }
         switch purpose {
-        // These results wait only for topic changes. A read must also wait for messages only if live delivery follows
-        // it. Nothing follows a cancelled read (nil) or a one-time lookup.
+        // A cancelled read (nil) or a one-time lookup waits only for topic changes. The other reads also wait for
+        // messages, because their readers switch to live delivery afterwards.
         case nil, .history, .row: return ledger.lastTopicChange
         default: return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))
         }

@@ -40,7 +40,8 @@ final class ClosedSessions {
         queue.append((sessionIndex, topics[...]))
     }
 
-    /// Removes the next feeds, and the sessions that have none left.
+    /// Removes up to `feedsPerRound` feeds (``TopicFeed``) from the closed sessions. Once a session has no feeds left,
+    /// removes the session too.
     func roundIsDue(_ turn: inout Turn) {
         var left = Self.feedsPerRound
         while left > 0, let (sessionIndex, topics) = queue.popFirst() {

@@ -135,7 +135,8 @@ package final class Feeds {
     /// list after the current batch of messages.
     func unlistSession(excludedBy message: Message, from topic: TopicIndex, _ turn: inout Turn) {
         guard context.topics[topic].list != nil else { return }
-        // The search visits all followers, even those that get no live messages. So count its work separately.
+        // The search below visits every session that follows the topic, even those that get no live messages. The
+        // number of deliveries does not reflect this cost, so count the search as extra work.
         turn.countUpdates(context.topics[topic].followerCount / Self.searchedFollowersPerDelivery)
         let excluded = context.topics[topic].followers { sessionIndex in
             (context.sessions[ifOpen: sessionIndex]?.name).map { message.excludes(session: $0) } ?? false
@@ -204,8 +205,8 @@ package final class Feeds {
         turn.emit(.notify(context.sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
-    /// Tells a subscriber its new cursor. When messages are skipped for a subscriber, its cursor still moves past them.
-    /// A timer then calls this method.
+    /// Tells a subscriber its new cursor. A timer calls this method after the cursor has moved past messages that were
+    /// not sent to the subscriber.
     func noticeIsDue(_ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let sessionIndex = context.sessions.index(of: connection),
             context.sessions[sessionIndex].feeds[topic] != nil

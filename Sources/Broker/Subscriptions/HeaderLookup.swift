@@ -5,7 +5,7 @@ import Model
 /// The first lookups search the list of headers. Later ones use a dictionary, because a message can have hundreds of
 /// headers, and each of its subscribers can ask for dozens of them.
 struct HeaderLookup {
-    /// The dictionary is built once the searches have covered this many headers in total.
+    /// Lookups switch from linear search to a dictionary once they have searched this many headers in total.
     private static let searchLimit = 256
 
     private let headers: [MessageHeader]

@@ -104,8 +104,9 @@ package struct Interests {
     /// request that asked them to do so.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes one subscription wait for a confirmation of its own, for example that the other nodes know a new
-    /// responder, or that a queue group is stored. The caller must ask for the confirmation.
+    /// Makes a subscription wait for a confirmation that no other subscription shares. For example, the subscription
+    /// may wait until the other nodes know a new responder, or until its queue group is stored. The caller must request
+    /// the confirmation.
     ///
     /// - Returns: a new id. Pass it to `confirmed` when the confirmation arrives.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {

@@ -18,7 +18,8 @@ package final class Selector: Hashable, Sendable {
     /// checking them is as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
 
-    /// The names of events, by their hashes. A lookup by name would normalize the name for each subscriber.
+    /// Event names, keyed by their hashes. With `String` keys, Swift would repeat the Unicode normalization of a
+    /// message's event name for each subscriber.
     fileprivate typealias Events = [NameHash: String]
 
     /// A condition for a top-level key of the message.
@@ -138,8 +139,8 @@ extension [Selector] {
     /// Checking this many bytes of conditions takes about as long as delivering a message to one receiver.
     private static let bytesPerDelivery = 512
 
-    /// Estimates the work of checking one message against all selectors, counted in deliveries. It is 0 for a few small
-    /// selectors.
+    /// Estimates the work of checking one message against all selectors. One unit is the work of delivering a message
+    /// to one receiver. The result is 0 if there are only a few small selectors.
     var checkingCost: Int { reduce(0) { $0 + $1.size } / Self.bytesPerDelivery }
 
     /// Whether a message must be parsed to check it.
@@ -216,10 +217,11 @@ package struct SelectedMessage {
         headers = HeaderLookup(message)
     }
 
-    /// The estimated work of all calls of ``passes(_:)``, counted in deliveries.
+    /// The estimated work of all calls to ``passes(_:)`` so far. One unit is the work of delivering one message.
     var checkingCost: Int { selectorCost + headers.examinedBytes / Self.headerBytesPerDelivery }
 
-    /// Measures the work of checking the message for one subscriber, in the steps of ``DeliveryLag``.
+    /// Checks the message against one subscriber's selectors, and returns how many steps of work that took.
+    /// ``DeliveryLag`` defines a step.
     mutating func steps(toCheck selectors: [Selector]?) -> Int {
         let costBefore = checkingCost
         _ = passes(selectors)

@@ -24,7 +24,8 @@ struct SessionWildcards {
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
     private var owner = ""
-    /// The approximate memory that filters with many levels need in addition to that of an ordinary subscription.
+    /// A filter with many levels needs more memory than an ordinary subscription. This is the approximate total of that
+    /// extra memory, in bytes.
     private(set) var extraBytes = 0
 
     var isEmpty: Bool { shapes.isEmpty }
@@ -100,8 +101,9 @@ struct SessionWildcards {
         if shapes.count < before { quotas.remove(Self.shape(of: filter), besides: shapes.count, for: owner) }
     }
 
-    /// A level takes 8 bytes in the filter, and up to 8 in each of the three filter trees that hold it. The estimate
-    /// for an ordinary subscription covers the first 8 levels.
+    /// The extra memory for a filter with more than 8 levels, in bytes. The estimate for an ordinary subscription
+    /// already covers the first 8. Each further level takes 8 bytes in the filter, and up to 8 in each of three filter
+    /// trees.
     static func extraBytes(for shape: String) -> Int { max(0, levels(in: shape) - 8) * 32 }
 
     static func levels(in shape: String) -> Int { 1 + shape.utf8.count(where: { $0 == UInt8(ascii: "/") }) }

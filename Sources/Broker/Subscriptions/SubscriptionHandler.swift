@@ -119,8 +119,11 @@ final class SubscriptionHandler {
         if task.interest == nil { continueSubscribing(id, &turn) }
     }
 
-    /// Whether all event loops must be told about a subscription. This is so for a new responder, a new or changed
-    /// member of a queue group, a new member of a topic, and a new subscriber who is included in the subscriber count.
+    /// Whether all event loops must be told about a subscription. They must be told if the client:
+    /// - becomes a responder
+    /// - joins a queue group, or changes its membership
+    /// - becomes a member of the topic's presence list
+    /// - is added to the topic's subscriber count
     private func causesPresenceEvent(_ command: Command.Subscribe, _ filter: TopicFilter, _ sessionIndex: SessionIndex)
         -> Bool
     {
@@ -192,7 +195,7 @@ final class SubscriptionHandler {
             preconditionFailure("only a topic has responders and groups")
         }
         let participant = context.sessions[sessionIndex].participant
-        // The user may have joined other groups while the subscription waited.
+        // Check the user's group limit again. The user may have joined other groups while this subscription waited.
         if let group = task.group,
             let refusal = groupMembers.memberships.limitRefusal(of: GroupKey(name, group), to: participant.user)
         {

@@ -193,8 +193,8 @@ final class SubscriptionLifecycle {
     /// Returns whether the node has the memory to deliver a topic that matches a session's wildcard. If not, closes the
     /// connection, because the client would otherwise silently miss the topic.
     ///
-    /// The feed tables of all sessions with the same wildcard become full at the same time. So one more topic can make
-    /// thousands of tables double in size.
+    /// One more topic can need a lot of memory. Each session has a table of the topics that it receives (`feeds`).
+    /// Sessions with the same wildcard fill their tables at the same time, so thousands of tables can double at once.
     func admitFeed(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
         let tableBytes = context.sessions[sessionIndex].feeds.bytesToGrow
         guard tableBytes > Self.smallTableBytes, context.sessions[sessionIndex].feeds[topic] == nil,

@@ -113,7 +113,7 @@ package struct Subscriptions {
         _modify { yield &tasks[existing: id] }
     }
 
-    /// How many of a connection's unfinished subscriptions to one topic will answer requests or join a group.
+    /// How many responders and group members one connection is still setting up in one topic.
     struct PendingAnnouncements {
         var responders = 0
         var members = 0

@@ -9,7 +9,8 @@ struct TopicFeed {
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
     var stage: Stage
-    /// The offsets that the client must still be told to skip, for example because the filters rejected those messages.
+    /// A cursor update that the client has not been sent yet. It moves the client past messages that it did not get,
+    /// for example because its filters rejected them.
     var unseen = Cursor()
     /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false
@@ -54,7 +55,7 @@ struct TopicFeed {
     /// How many messages can be checked against the selectors in one round of work. At least 1.
     var messagesPerRound: Int { max(1, FeedSweeps.feedsPerRound / max(1, selectors?.checkingCost ?? 0)) }
 
-    /// Estimates the work of checking and sending `items`, counted in deliveries.
+    /// Estimates the work of checking and sending `items`. One unit is the work of delivering one small message.
     func cost(ofReplaying items: some Sequence<Sequenced>) -> Int {
         let (checkingCost, needsParsing) = (selectors?.checkingCost ?? 0, selectors?.needsParsing ?? false)
         return items.reduce(0) { total, item in

@@ -48,7 +48,8 @@ package final class TopicWork {
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
-        /// The session's remaining topics, and the removed wildcards. Only topics that match a wildcard are checked.
+        /// The session's topics that are not checked yet, and the wildcards that the client has unsubscribed from. A
+        /// topic is skipped unless it matches one of these wildcards.
         case among(ArraySlice<TopicIndex>, FilterTree<Void>)
     }
 
@@ -57,7 +58,8 @@ package final class TopicWork {
         /// The topics that still have to be checked. This is nil until the job starts and lists all topics that the
         /// session follows. Listing them is costly, and a client can ask for many checks before one of them starts.
         var followed: ArraySlice<TopicIndex>?
-        /// The topic at which the check begins; nil for the first one. The topics before it are checked last.
+        /// The topic at which the check begins; nil to begin at the start of the list. The check wraps around, so the
+        /// topics before `start` are checked last.
         var start: TopicIndex?
         /// Whether to also look for topics that the session could not read before, but may read now. If such a topic
         /// matches one of the session's wildcards, the session starts to receive its messages.
@@ -204,11 +206,12 @@ package final class TopicWork {
         if uncheckedSessions.isEmpty { checkedTopics = [:] }
     }
 
-    /// Whether any session may be following topics that it may no longer read.
+    /// Whether any session has an unfinished access check. Such a session might still follow a topic after losing the
+    /// permission to read it.
     var hasUncheckedSessions: Bool { !uncheckedSessions.isEmpty }
 
-    /// Returns the followers of a topic whose rights have changed since the last call for this topic, in order. The
-    /// caller must check them.
+    /// Returns the sessions that follow `topic` and have had their rights changed since the last call for this topic.
+    /// The result is sorted. The caller must check that these sessions may still read the topic.
     func followersToCheck(of topic: TopicIndex, in context: ShardContext) -> [SessionIndex] {
         let checked = checkedTopics.updateValue(lastChange, forKey: topic) ?? 0
         guard checked < lastChange else { return [] }

@@ -64,7 +64,8 @@ final class TopicWorker {
         while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
             let (left, cost) = (topicWork.left, leastCost(of: job))
             work(on: job, of: connection, &turn)
-            // Charge a job even if it searched no topics, because thousands of such jobs can be queued.
+            // Even a job that searched no topics counts towards the work limit, because thousands of such jobs can be
+            // queued.
             if topicWork.left == left { topicWork.spend(cost, costing: 1) }
         }
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
@@ -331,7 +332,8 @@ final class TopicWorker {
         topicWork.spend(portion.count)
         for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
         check.followed = followed[portion.endIndex...]
-        // A session's newest check runs first. So an older check cannot mark the session as checked too early.
+        // It is safe to mark the session as checked even if it has several access checks queued. The newest check runs
+        // first, so an outdated check cannot get here before it.
         if portion.endIndex == followed.endIndex { topicWork.markChecked(context.sessions[sessionIndex].connection) }
         guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
             return portion.endIndex == followed.endIndex ? nil : .checkAccess(check)
@@ -365,13 +367,13 @@ final class TopicWorker {
         _ turn: inout Turn
     ) -> TopicWork.Leaving {
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
-        // Keep only the wildcards that the session has subscribed to. Others cannot affect its topics, and could have
-        // any number of shapes.
+        // Collect only the wildcards that the session is really subscribed to. Unsubscribing from any other wildcard
+        // changes nothing. And no subscription limit applies to those, so matching topics against them could be slow.
         var wildcards: [TopicFilter] = []
         var seen: Set<TopicFilter> = []
         for filter in filters where seen.insert(filter).inserted {
             let tasks = context.sessions[sessionIndex].tasks[filter]?.sorted() ?? []
-            // Looking at about 16 tasks costs as much as one topic.
+            // The work budget is measured in topics. Checking 16 tasks takes about as long as processing one topic.
             topicWork.spend(tasks.count / 16, costing: 1)
             for id in tasks {
                 // A subscription that was requested after this `unsubscribe` normally stays. Subscriptions of
@@ -425,8 +427,8 @@ final class TopicWorker {
                 context.subscriptions[existingTask: id].startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
-            // The read that is queued below also counts towards the session's limit. It needs its own count, because it
-            // stays in the queue even if the task is cancelled.
+            // Count the queued read towards the session's limit too. The read is counted separately from its task,
+            // because the read stays in the queue even if the task is cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))

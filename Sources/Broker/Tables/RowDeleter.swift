@@ -16,7 +16,8 @@ final class RowDeleter {
     /// Whether publishes to a table must wait for a row deletion to finish.
     func isBlocking(_ table: TopicName) -> Bool { rowDeletions.isBlocking(table) }
 
-    /// Whether a write to a table can be accepted. False if the write must wait and too many writes already wait.
+    /// Whether a write to a table can be accepted. False if the write would have to wait for a row deletion, and too
+    /// many writes are already waiting.
     func hasRoom(for draft: Draft, heldBytes: Int) -> Bool { rowDeletions.hasRoom(for: draft, heldBytes: heldBytes) }
 
     func append(_ draft: Draft, _ entry: PublishBatch.Entry) { rowDeletions.append(draft, entry) }

@@ -40,11 +40,11 @@ struct RowDeletionQueue {
         byteCount += draft.size
     }
 
-    /// The deletion that can read its row next, with its queue index and row key. Nil if there is none, or if it must
-    /// wait for an earlier item with the same key.
+    /// The queue index and row key of the next deletion that may read its row's last value from the log. Nil if there
+    /// is none, or if the deletion must wait for an earlier item with the same key.
     ///
-    /// Reads start strictly in queue order. Otherwise, the rows of later deletions could use up the limit in
-    /// ``RowDeletions`` while they wait for an earlier deletion. The earlier deletion could then never read its row.
+    /// Reads start strictly in queue order to avoid a deadlock. ``RowDeletions`` limits how many rows may be in memory.
+    /// Later deletions could use up that limit while they wait for an earlier one, which could then never read its row.
     var nextReadable: (index: Int, key: String)? {
         guard let index = items.prefix(Self.readLimit).firstIndex(where: { $0.state == .unread }),
             let key = items[index].draft.key, !items[..<index].contains(where: { $0.draft.key == key })
@@ -52,7 +52,7 @@ struct RowDeletionQueue {
         return (index, key)
     }
 
-    /// The number of deletions that have read their rows, and wait for earlier items.
+    /// How many deletions have read their row's last value and are now waiting for earlier items in the queue.
     var readRowCount: Int { items.count(where: { $0.state == .ready && $0.draft.endsRow }) }
 
     /// Records that the deletion at this queue index has started to read its row.

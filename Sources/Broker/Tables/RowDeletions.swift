@@ -10,8 +10,8 @@ package struct RowDeletions {
     private static let byteLimit = 64 << 20
     /// The approximate memory of a delayed publish without its payload.
     private static let overhead = 512
-    /// A deletion of up to this many bytes is accepted even above `byteLimit`, if nothing else waits for its table. So
-    /// a client that reaches the limit cannot block all deletions by other users.
+    /// A deletion of up to this many bytes is accepted even above `byteLimit`, if no other write is waiting for the
+    /// same table. This way, one client cannot block everybody's deletions by using up `byteLimit`.
     private static let smallBytes = 1_024
     /// The maximum of `rowCount`. With the default message size limit, these rows take at most 64 MiB.
     private static let rowLimit = 64
@@ -105,7 +105,8 @@ package struct RowDeletions {
     /// The queued rows must not go to a new topic with the same name, because the wrong users could read them there.
     /// The new topic may have other permissions. It may also be a stream, which has no access control for single rows.
     package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
-        // A read that is still running keeps counting until its result arrives.
+        // Subtract only the rows that have already been read. A row that is still being read stays in `rowCount` until
+        // the result arrives.
         rowCount -= queues[table]?.readRowCount ?? 0
         waitingTables.remove(table)
         for entry in queues.removeValue(forKey: table)?.entries ?? [] {

@@ -92,8 +92,8 @@ struct TopicConfirmations {
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
-        /// Whether a missing confirmation makes it unsafe to report that access is restricted. A missing answer from a
-        /// peer whose disk is full does not count, because such a peer cannot create topics or store messages.
+        /// Whether a peer must still confirm before this node can tell the client that access is restricted. Ignores a
+        /// peer that has not answered and has a full disk, because that peer cannot create topics or store messages.
         func lacksConfirmation(among peers: Peers) -> Bool {
             unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }

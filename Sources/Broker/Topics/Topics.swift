@@ -30,8 +30,8 @@ package struct Topics {
     package var deliveredThrough: UInt64
     /// The topic creations, changes and deletions that the peers have not confirmed yet.
     var confirmations = TopicConfirmations()
-    /// The topics that have many consumers, none of which takes live messages. Each consumer either reads from the log
-    /// or may not read the topic. So new messages need not be offered to them.
+    /// The topics whose new messages do not have to be offered to consumers. Such a topic has many consumers, but each
+    /// of them is either catching up from the log or lacks read permission.
     ///
     /// An entry is valid only while its ``ConsumerConditions`` stay the same. It is removed when a consumer catches up.
     /// All entries are removed when the access policy changes.
@@ -68,7 +68,8 @@ package struct Topics {
             guard let topic = previous?.topic,
                 states[topic.rawValue]!.skipIfUnread(message, in: record.partition(of: message), sequence: sequence)
             else { return next }
-            // If the first message of a burst has no reader, the others have none either. Note only the last one.
+            // Nobody reads this message, so nobody reads the rest of its burst (the consecutive messages of the same
+            // partition). Skip straight to the burst's last message.
             var newest = batch.endOfBurst(from: next) - 1
             while batch[newest].sequence > last { newest -= 1 }
             if newest > next, let message = batch[newest].record.message {
@@ -154,8 +155,8 @@ package struct Topics {
 
     // MARK: Receivers
 
-    /// Returns ``TopicState/list``, for code that runs for every message. With `if let`, the subscript would allocate
-    /// memory (Swift 6.3). See ``indexWithoutCopying(of:)`` for why this method is `mutating`.
+    /// A faster form of `self[topic].list`, for code that runs for every message. In Swift 6.3, `if let list =
+    /// self[topic].list` allocates memory. See ``indexWithoutCopying(of:)`` for why this method is `mutating`.
     mutating func list(of topic: TopicIndex) -> ListID? { states[topic.rawValue]!.list }
 
     /// Registers a subscriber that has no filters and gets every new message of the topic.

@@ -84,7 +84,8 @@ extension Replication {
     ) -> [Slot: UInt64] {
         var early: [Slot: UInt64] = [:]
         var held: VersionVector?
-        // An accepted record of a disk topic matters here only if it answers a pull.
+        // Skip the accepted records of disk topics, unless this node has asked a peer for missing records (a pull). In
+        // that case, such a record can show that the pull is making progress.
         let isPulling = !pulls.isEmpty
         for number in records.indices where !taken[number] || isPulling || records[number].position == 0 {
             let (record, isTaken) = (records[number], taken[number])

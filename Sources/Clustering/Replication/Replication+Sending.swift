@@ -20,8 +20,9 @@ extension Replication {
 
     /// Performs the periodic tasks of a lane (the connection to one peer).
     ///
-    /// - Parameter digest: a hash that summarizes which records this node has on disk from processes that have exited
-    ///   or are unreachable. The peer compares it with its own hash to detect missing records.
+    /// - Parameter digest: a hash that summarizes which records this node has on disk. It covers only records whose
+    ///   writing process has exited or is unreachable. The peer compares it with its own hash to detect missing
+    ///   records.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].markPulseSentIfDue(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0

@@ -129,7 +129,8 @@ package struct Replication {
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
         let (end, presenceVersion) = (tail.end, presence.version)
-        // A variable for the element would copy it, and so retain its record.
+        // Loop over the indices for speed. `for item in batch` would copy each element, which costs a reference count
+        // update on its record.
         for index in batch.indices {
             if batch[index].changesTopic, let transition = batch[index].transition { publishedTopics.apply(transition) }
             if batch[index].record.slot == .system {
@@ -174,8 +175,8 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Lets the event loop `loop` find out when the presence changes announced so far have reached every reachable
-    /// node. At that point, the loop gets `interestConfirmed`.
+    /// Requests a confirmation for the presence changes announced so far. Once every reachable node has received them,
+    /// the event loop `loop` gets `interestConfirmed`.
     package mutating func confirmAnnouncements(loop: Int, id: UInt64, in turn: inout ReplicationTurn) {
         presence.awaitConfirmation(loop: loop, id: id)
         flush(in: &turn)

@@ -32,12 +32,14 @@ package final class GraphQLConversation: Dialect {
     private var stage = Stage.opened
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
-    /// The operations by their numbers. A lookup by id is slow if the id is full of Unicode combining marks.
+    /// The operations, keyed by an internal number. The client's id would be a poor key, because a string full of
+    /// Unicode combining marks is slow to look up.
     private var operations: [UInt32: GraphQLOperation] = [:]
     private var lastNumber: UInt32 = 0
     /// The numbers of the operations by their ids.
     private var numbers: [String: UInt32] = [:]
-    /// The numbers of the operations that have all their replies from the broker, and wait for their turn to continue.
+    /// The operations that have received all their replies from the broker and are waiting to continue. Each element is
+    /// a key of `operations`.
     private var ready = Deque<UInt32>()
 
     private enum Stage {
@@ -238,7 +240,8 @@ package final class GraphQLConversation: Dialect {
             guard let index = reference.id.flatMap({ Int(String(decoding: $0, as: UTF8.self)) }),
                 operations[number]?.answer(index, reply) == true
             else { return [] }
-            // Many operations can get their replies at the same moment, so they must not all continue at once.
+            // Queue the operation instead of continuing it now. Many operations can get their replies at the same
+            // moment, and running them all at once would block the event loop.
             ready.append(number)
             return ready.count == 1 ? [.yield] : []
         }

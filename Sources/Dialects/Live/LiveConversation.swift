@@ -85,7 +85,8 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    /// Runs `parse`. If it throws, passes the refusal to `body`, with the method and the id that `parse` has found.
+    /// Runs `parse`. If `parse` throws, calls `body` with a `.refuse` request. That request carries the method and the
+    /// id, if `parse` read them before it failed.
     @inline(__always)
     private func refusingOnError(
         _ body: (consuming Request) -> Void,

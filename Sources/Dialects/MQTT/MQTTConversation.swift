@@ -57,8 +57,10 @@ package final class MQTTConversation: Dialect {
 
     package var hasBufferedInput: Bool { decoder.backlog > 0 }
 
-    /// 0 while the handler accepts no packets, because the buffer may then hold complete packets. Reading soon pauses
-    /// in that state, so the buffer cannot grow much.
+    /// The buffered bytes of a packet that has not fully arrived.
+    ///
+    /// Returns 0 while `acceptsPackets` is false, because the buffer may then hold complete packets too. The buffer
+    /// cannot grow much in that state, because the node soon stops reading from the socket.
     package var unfinishedInputBytes: Int { acceptsPackets ? decoder.backlog : 0 }
 
     package var bufferedInputBytes: Int { decoder.backlog }
@@ -130,7 +132,8 @@ package final class MQTTConversation: Dialect {
 
     package func lastMessage(beforeClosingWith code: UInt16, reason sentence: String) -> [UInt8]? {
         defer { stage = .ended(lastPacket: nil) }
-        // No more packets are handled. Free them now, because the node may be closing the connection to save memory.
+        // The buffered packets will never be handled. Free them now, because the node may be closing the connection to
+        // save memory.
         decoder.discardBacklog()
         if case .ended(let packet) = stage { return packet.flatMap { $0.count <= encoder.packetLimit ? $0 : nil } }
         var reason: MQTTReason = code == 1008 ? .administrativeAction : .unspecified

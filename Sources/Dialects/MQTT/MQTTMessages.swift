@@ -83,8 +83,9 @@ extension MQTTProperties {
     }
 
     fileprivate mutating func appendUserProperties(of message: Message) {
-        // Checking text is slow, and a message from the log is encoded again for each subscriber. So skip the check if
-        // the message came from an MQTT client: its text was checked on arrival. Other clients cannot set this header.
+        // Validating text is slow, and for a message from the log it would be repeated for each subscriber. Skip it if
+        // an MQTT client published the message, because the text was then validated on arrival. Only messages from MQTT
+        // clients can have the QoS header.
         let hasValidText = message.header(MQTTHeader.qos) != nil
         func isValid(_ text: [UInt8]) -> Bool { hasValidText ? text.count <= UInt16.max : String(mqtt: text) != nil }
         for header in message.headers {

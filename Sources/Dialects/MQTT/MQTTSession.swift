@@ -22,9 +22,10 @@ struct MQTTSession {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
-        // The broker's fan-out sends the same bytes to all subscribers. It cannot store messages for an offline client,
-        // so persistent and resumed sessions do not use it. It also cannot skip a message that is too large for one
-        // client. So a client that accepts only smaller packets than the node does not use it either.
+        // The broker's fan-out sends the same bytes to all subscribers. Two kinds of session cannot use it:
+        // - Persistent and resumed sessions, because fan-out cannot store messages for an offline client.
+        // - Sessions with a lower packet size limit than the node's, because fan-out cannot skip a message that is too
+        //   large for one client.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)

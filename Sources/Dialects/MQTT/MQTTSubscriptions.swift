@@ -28,8 +28,9 @@ struct MQTTSubscriptions {
         /// Whether the client gets the retained messages that match the filter.
         var wantsRetained: Bool { retainHandling == .always || (retainHandling == .ifNew && isNew) }
 
-        /// Applies the options of a later occurrence of the same filter in the packet. That occurrence never counts as
-        /// a new subscription, and does not cancel an earlier request for the retained messages.
+        /// Call this when a SUBSCRIBE packet lists the same filter again. The later options replace the earlier ones.
+        /// The repeated filter never counts as a new subscription, and does not cancel an earlier request for retained
+        /// messages.
         fileprivate mutating func replaceOptions(with later: MQTTSubscription.Options) {
             options = later
             if later.retainHandling == .always { retainHandling = .always }
@@ -197,7 +198,8 @@ struct MQTTSubscriptions {
     private mutating func acknowledgeIfAnswered(_ turn: inout MQTTTurn) -> [Granted] {
         guard var done = change, done.unanswered == 0 else { return [] }
         change = nil
-        // If the broker has refused a filter, its repetitions get the same reason code.
+        // A packet can list the same filter several times. If the broker has refused the first occurrence, give the
+        // others the same reason code.
         for (position, first) in done.repetitions where done.granted[first] == nil {
             done.codes[position] = done.codes[first]
         }

@@ -115,7 +115,8 @@ struct PusherClient {
 
     mutating func steps(for reply: Reply, to reference: RequestReference, at now: WallTime) -> [DialectStep] {
         switch (PusherRequest(rawValue: reference.method), reply) {
-        // Pusher's clients do not repeat a refused subscription, but they subscribe again after reconnecting.
+        // Close the connection to make the client try again. Pusher's clients do not retry a refused subscription, but
+        // they do subscribe again after reconnecting.
         case (.subscribe, .refused(let refusal)) where refusal.isBriefOverload:
             return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.subscribe, _): return subscriptions.steps(for: reply, to: reference.batch ?? 0, at: now)

@@ -90,7 +90,7 @@ extension Log {
     /// Adds a batch to the indexes after it was written.
     ///
     /// - Parameters:
-    ///   - frames: one frame for each record that is not of a memory topic.
+    ///   - frames: one frame for each record that was written to disk. Records of memory topics have no frame.
     ///   - base: where the batch begins in the segment.
     private mutating func addToIndexes(
         _ batch: [Sequenced], frames: [BatchWriter.Frame], in number: UInt32, at base: Int
@@ -118,8 +118,8 @@ extension Log {
         }
     }
 
-    /// Adds the messages that follow the first one of a burst (see `endOfBurst(from:)`). They share their journal and
-    /// their topic, so one lookup serves all of them.
+    /// Indexes all messages of a burst except the first (see `endOfBurst(from:)`). The messages belong to the same
+    /// journal and topic, so one lookup is enough for all of them.
     private mutating func addToIndexes(
         restOfBurst burst: ArraySlice<Sequenced>, frames: ArraySlice<BatchWriter.Frame>, in number: UInt32, at base: Int
     ) {

@@ -62,6 +62,6 @@ package struct Log: Sendable {
     /// The size of all memory topics' messages in bytes.
     package var memoryBytes: Int { ringUsage.bytes }
 
-    /// The number of topics whose index does not have the compact form for a single message.
+    /// The number of topics that have a full index. A topic with only one message can use a compact form instead.
     package var fullIndexCount: Int { topics.byteCounts.count }
 }

@@ -46,7 +46,9 @@ package struct Segment: Sendable {
         marks.append((sequence, position))
     }
 
-    /// Counts records of one journal, of which `record` is the last. Add a journal's first record on its own.
+    /// Counts `count` records of one journal. `record` is the last of them.
+    ///
+    /// A journal's first record in this segment needs a call of its own, so that `firstPositions` gets its position.
     mutating func add(_ record: Record, sequence: UInt64, count: Int = 1) {
         lastSequence = max(lastSequence, sequence)
         recordCount += count

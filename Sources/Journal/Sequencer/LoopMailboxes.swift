@@ -14,7 +14,7 @@ package struct LoopMailboxes: Sendable {
     /// limit, the loop is woken anyway. At most 256 records fit into 128 KiB, so the loop can deliver them in one go.
     static let suspendedLimit = 128 << 10
 
-    /// A mailbox with fewer topic changes than this never counts as having a backlog of topic changes.
+    /// A mailbox must hold at least this many topic changes before it can make ``hasTopicChangeBacklog`` true.
     private static let topicChangeAllowance = 4
     /// Limits the work that the topic changes in a mailbox can cause. The work is estimated as the number of topic
     /// changes times the number of wildcard subscriptions on the event loop. Above this limit, the mailbox counts as

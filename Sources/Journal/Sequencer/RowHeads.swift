@@ -76,8 +76,8 @@ struct RowHeads: Sendable {
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
-        // Let a public row become private even at the row limit, if it then counts as only one more row. A private row
-        // can count as more than a public one, because it stores a list of readers.
+        // A private row stores a list of readers, so it can count as several rows. Even at the row limit, let a public
+        // row become private if that raises the count by only 1.
         if let known, known.readers == nil, growth == 1 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]

@@ -11,8 +11,8 @@ package struct Sequencer: Sendable {
     package let origin: Origin
     /// The last assigned local sequence number.
     package private(set) var sequence: UInt64
-    /// How far this node has each journal, including records that are not synced yet. A journal is the sequence of
-    /// records that one process wrote for one group of topics.
+    /// The position of the last record that this node holds in each journal, even if that record is not synced yet. A
+    /// journal is the sequence of records that one process wrote for one group of topics.
     package private(set) var vector: VersionVector
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
@@ -175,8 +175,8 @@ package struct Sequencer: Sendable {
     /// overrides the settings from before A's change: even if the revision numbers are equal, the copy has the later
     /// timestamp.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
-        // Skip a change with revision 0, because its copy would need revision −1. Such a change is itself a copy that
-        // this method wrote on some node.
+        // This method writes a copy of the last change, with a revision that is lower by 1. Skip a change with revision
+        // 0, because revisions cannot be negative. Such a change is already a copy, written on this or another node.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
@@ -236,8 +236,8 @@ package struct Sequencer: Sendable {
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
-            // The source topic of these dead letters reuses the name of a deleted topic. Write that deletion again, in
-            // case a peer missed it. Such a peer would show the new dead letters to the readers of the deleted topic.
+            // An earlier topic had the same name as `source`, and was deleted. Write its deletion record again. A peer
+            // that missed the deletion would otherwise show the new dead letters to the old topic's readers.
             _ = write(.destroyed(source.name, generation: registry.ended(source.name)), at: wall, into: &batch)
         }
         var generation = registry.entry(name)?.nextGeneration ?? 1
@@ -433,10 +433,10 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    /// Admits several records in order. Returns whether each one was taken.
+    /// Admits several records in order. Returns, for each record, whether it was accepted.
     ///
-    /// The result is the same as admitting the records one by one. But consecutive messages of one partition share the
-    /// lookups of their journal and their topic.
+    /// The result is the same as admitting the records one by one, but this method is faster. For consecutive messages
+    /// of one partition, it looks up the journal and the topic only once.
     package mutating func admit(
         _ records: [Record], isSyncDeferred: Bool, at wall: WallTime, into batch: inout [Sequenced]
     ) -> [Bool] {
@@ -446,7 +446,8 @@ package struct Sequencer: Sendable {
         while start < records.count {
             taken[start] = admit(records[start], isSyncDeferred: isSyncDeferred, at: wall, into: &batch) == .taken
             var end = start + 1
-            // If a message is delivered, its topic has not been deleted. So its successors are delivered too.
+            // Fast path: if this message will be delivered, its topic still exists. So the plain messages that follow
+            // it in the same partition can be accepted without looking up the topic again.
             if taken[start], !batch[batch.count - 1].isSilent {
                 while end < records.count, records[end].isPlainSuccessor(of: records[end - 1]) {
                     sequence += 1
@@ -460,7 +461,8 @@ package struct Sequencer: Sendable {
         return taken
     }
 
-    /// Advances a peer's journal, the partition's last offset and the clock to the message in `record`.
+    /// Notes that a peer's message has arrived. Advances this node's position in the peer's journal, the partition's
+    /// last offset and this node's clock to the values in `record`.
     private mutating func advance(through record: Record, at wall: WallTime) {
         guard let message = record.message else { return }
         vector.advance(record.origin, record.slot, to: record.position)
@@ -629,8 +631,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Record {
-    /// Whether this record needs no checks of its own once `previous` has been admitted. It must continue the burst of
-    /// `previous`, without a gap in their journal.
+    /// Whether the sequencer can accept this record without checks once it has accepted `previous`. True if the record
+    /// directly follows `previous` in the same journal, and both belong to one burst (see `endOfBurst(from:)`).
     fileprivate func isPlainSuccessor(of previous: Record) -> Bool {
         previous.position > 0 && position == previous.position + 1 && continuesBurst(of: previous)
     }

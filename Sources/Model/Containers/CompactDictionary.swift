@@ -45,7 +45,7 @@ package struct CompactDictionary<Key: Hashable, Value> {
 
     @inlinable package subscript(key: Key, default initial: @autoclosure () -> Value) -> Value {
         get { self[key] ?? initial() }
-        // An accessor that is not inlined allocates its frame on the heap.
+        // Force inlining. Otherwise, `_modify` would allocate its coroutine frame on the heap.
         @inline(__always) _modify {
             let index = index(forKey: key) ?? append(initial(), for: key)
             yield &storedValues[index]!

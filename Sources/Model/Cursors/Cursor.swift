@@ -8,8 +8,9 @@
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// Maps each node to the latest of its epochs that the reader has finished. This implies that the reader has also
-    /// finished the node's earlier epochs. So `offsets` can omit them, which keeps the cursor small.
+    /// For each node, the latest epoch (run of the node) whose messages the reader has read completely. The reader has
+    /// then also read all of the node's earlier epochs. `offsets` needs no entries for any of these epochs, which keeps
+    /// the cursor small.
     private var completeRuns: [Lineage: Epoch] = [:]
 
     /// Identifies the series of partitions that one node has written in one topic. Each restart of the node adds a
@@ -95,8 +96,8 @@ extension Cursor {
     /// The partitions that are marked as completely read. If a node has written several of them in the same generation
     /// of the topic, only the newest is listed.
     package var completePartitions: some Collection<Partition> {
-        // Use `lazy`: a client's cursor can have thousands of entries, and callers usually need only the first. They
-        // may ask for it with every message.
+        // Use `lazy`, because this code can run for every message. A client's cursor can have thousands of entries, and
+        // callers usually need only the first.
         completeRuns.lazy.map { lineage, epoch in
             Partition(origin: Origin(node: lineage.node, epoch: epoch), generation: lineage.generation)
         }

@@ -29,7 +29,8 @@ package struct SessionName: Equatable, Sendable {
 
     /// Returns the text of a session id. `start` is the result of ``text(ofPrefix:)``.
     ///
-    /// This is several times faster than appending `String(number, radix: 36)`, which is not specialized.
+    /// Writing the digits by hand is several times faster than `String(number, radix: 36)`, a generic initializer that
+    /// the compiler does not specialize.
     package static func text(of number: UInt64, after start: String) -> String {
         var (count, rest) = (start.utf8.count + 1, number / 36)
         while rest > 0 { (count, rest) = (count + 1, rest / 36) }

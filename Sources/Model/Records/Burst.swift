@@ -1,9 +1,9 @@
 extension [Sequenced] {
     /// Returns the index after the last record of the burst that begins at `start`.
     ///
-    /// A *burst* is a series of consecutive messages of one partition, such as a busy publisher causes. Its positions,
-    /// offsets and times ascend, so the last message can stand for all others. No message after the first has an id, a
-    /// time to live or a row. A record that no such message follows is a burst of its own.
+    /// A *burst* is a series of consecutive messages in one partition, typically from a busy publisher. Positions,
+    /// offsets and times ascend within a burst, so the last message has the highest values. Only the first message may
+    /// have an id, a time to live or a table row. A burst can consist of a single record of any kind.
     package func endOfBurst(from start: Int) -> Int {
         var end = start + 1
         while end < count, self[end].record.continuesBurst(of: self[end - 1].record) { end += 1 }

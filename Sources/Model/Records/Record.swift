@@ -96,7 +96,7 @@ package final class Message: Sendable, Equatable {
         indirect case table(RowVersion?, formerPayload: [UInt8]?, expiry: WallTime?)
     }
 
-    /// Whether the message has no id, no time to live and no row.
+    /// Whether the message has neither an id nor a time to live, and is not a table row.
     var isPlain: Bool {
         if case .plain = extras, case .none = messageID { true } else { false }
     }
@@ -162,11 +162,11 @@ package final class Message: Sendable, Equatable {
     /// The size of the payload and the headers in bytes. Size limits and retention use this number.
     package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }
 
-    /// How many bytes of names and ids a typical message has. Queues and caches add a fixed cost for each record, which
-    /// covers this much.
+    /// The total size of the names and ids in a typical message, in bytes. Queues and caches need not count these
+    /// bytes, because their fixed overhead per record already includes them.
     private static let typicalTextBytes = 128
 
-    /// The bytes of the message's names and ids that exceed ``typicalTextBytes``.
+    /// The total size of the message's names and ids in bytes, minus ``typicalTextBytes``. Never negative.
     private var extraTextSize: Int {
         var bytes = topic.text.utf8.count + event.utf8.count + publisher.utf8.count + source.utf8.count
         bytes += key?.utf8.count ?? 0

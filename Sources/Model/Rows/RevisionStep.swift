@@ -23,9 +23,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // The owner's revocation jumps to the next multiple of `ownerStep`. A user must not reach that multiple by
-        // revoking access many times, or the user could win against the owner. So from halfway between two multiples, a
-        // user's revocation adds only 1. The user would need about 500 billion more writes to reach the next multiple.
+        // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`. Another user must not
+        // reach that multiple by revoking access many times, or that user's write could override the owner's. So once
+        // the revision is halfway there, a user's revocation adds only 1. The rest would take about 500 billion writes.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

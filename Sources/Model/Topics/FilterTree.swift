@@ -23,7 +23,8 @@ package struct FilterTree<Value> {
     /// All filters, sorted.
     package var filters: [TopicFilter] { (exact.keys.map { TopicFilter($0) } + root.allFilters).sorted() }
 
-    /// How many filters and child nodes fit into the memory that the trie has allocated. It visits every node.
+    /// How many filters and child nodes fit into the memory that the trie has allocated. Computing this value visits
+    /// every node.
     package var wildcardCapacity: Int { root.capacity }
 
     /// The value of a filter.
@@ -80,9 +81,12 @@ package struct FilterTree<Value> {
 
     /// A tree node. It groups the filters that start with the same levels.
     ///
-    /// The `start` argument of its methods is the number of levels that lead to the node, without ``sharedLevels``.
+    /// In its methods, `start` is the number of levels on the path from the root to this node. The node's own
+    /// ``sharedLevels`` are not counted.
     fileprivate struct Node {
-        /// The next levels of every filter in this node and below it. The level after them selects the child.
+        /// The levels that all filters in this subtree have in common, after the path to this node. For example, if the
+        /// node at `a` holds `a/b/c/x` and `a/b/c/y`, these can be `b/c`. The next level (`x` or `y`) selects the
+        /// child.
         var sharedLevels: [TopicLevel] = []
         /// The filters that are stored in this tree node. For example, the node for `a/b` stores the filter `a/b/#`.
         ///
@@ -125,7 +129,8 @@ package struct FilterTree<Value> {
             return isNew
         }
 
-        /// How many of the first `levels` equal the filter's levels from `depth` on. A `#` never counts.
+        /// Compares `levels` with the filter's levels, starting at the filter's level `depth`. Returns the length of
+        /// their common prefix. A `#` is never part of that prefix.
         private static func commonCount(
             of levels: ArraySlice<TopicLevel>, and filter: TopicFilter, at depth: Int
         ) -> Int {
@@ -143,7 +148,8 @@ package struct FilterTree<Value> {
             self = Node(sharedLevels: Array(sharedLevels[..<count]), children: [sharedLevels[count]: child])
         }
 
-        /// Moves the filters into children, at the first level from `depth` on at which they differ.
+        /// Distributes this node's filters among child nodes. Compares the filters level by level, starting at `depth`,
+        /// and branches at the first level where they differ.
         private mutating func split(at depth: Int) {
             let stored = filters
             var common = stored.keys.first?.levels.dropFirst(depth) ?? []

@@ -54,10 +54,10 @@ extension String {
     }
 }
 
-/// A name that is reduced to a number, which is cheap to compare and to hash. All Unicode spellings of a name have the
-/// same number. The number differs from process to process.
+/// A hash that stands in for a name, because it is cheaper to compare and look up. All Unicode spellings of a name have
+/// the same hash. The hash differs from process to process.
 ///
-/// A client cannot find two different names with the same number, because it is a 64-bit hash with a random key.
+/// The hash has 64 bits and a random key, so a client cannot construct two names that collide.
 package struct NameHash: Hashable, Sendable {
     private let value: Int
 
@@ -74,8 +74,8 @@ package struct NameHash: Hashable, Sendable {
 /// and sorting such names would block a thread for seconds. With this cache, each name is hashed only once, and names
 /// that are already normalized are sorted by their bytes.
 struct NormalForm: Sendable {
-    /// ``hash`` in the upper 31 bits, and ``isComposed`` in the lowest. A fifth byte would add 8 bytes to every value
-    /// that holds a name and a generation.
+    /// Holds ``hash`` in the upper 31 bits and ``isComposed`` in the lowest bit. Because of padding, a separate `Bool`
+    /// would add 8 bytes to every struct that holds a topic name and a generation number.
     private let bits: UInt32
 
     /// The hash of the normalized text. It differs from process to process.

@@ -14,13 +14,15 @@ package final class TopicDefinition: Equatable, Sendable {
         case memory = 1
     }
 
-    /// Holds the groups and the retention in one word. Unlimited retention needs no memory.
+    /// Stores the groups and the retention in the space of one pointer. Only a limited retention needs an extra
+    /// allocation.
     private enum GroupsAndRetention {
         case unlimited(groups: [String])
         indirect case limited(groups: [String], Retention)
     }
 
-    // The fields are ordered so that an instance takes 96 bytes. The allocator's next size is 112.
+    // The fields are ordered so that an instance fits into 96 bytes. If it were any larger, the allocator would round
+    // it up to 112 bytes.
     package let name: TopicName
     package let kind: Kind
     package let durability: Durability
@@ -87,7 +89,8 @@ package final class TopicDefinition: Equatable, Sendable {
     /// Whether a group from a token is one of the topic's ``groups``.
     package func hasGroup(_ group: String) -> Bool { groups.contains { isSameName($0, group) } }
 
-    /// Compares bytes if possible. `==` would normalize the names again for each message and each subscriber.
+    /// Compares two names byte by byte if they are known to be normalized. This runs for each message and each
+    /// subscriber, and `==` would repeat the Unicode normalization every time.
     private func isSameName(_ own: String, _ other: String) -> Bool {
         hasComposedNames ? own.hasSameBytes(as: other) : own == other
     }

@@ -106,7 +106,8 @@ extension TopicName {
 
         /// The range of positions that holds all names below this one. For `a`, these names start with `a/`.
         package var descendants: (start: Position, end: Position) {
-            // "0" is the character after "/" in ASCII. Neither combines with the preceding text when normalized.
+            // "0" follows "/" in ASCII, so all names that start with `a/` sort between `a/` and `a0`. Appending either
+            // character keeps the text normalized.
             (Position(composed: composed + "/"), Position(composed: composed + "0"))
         }
 

@@ -33,8 +33,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            // Apply the `topics` claim if this is a regular Roost token. That is the case if Centrifugo connection
-            // tokens have no keys of their own, because the node's keys then verified the token.
+            // If no separate keys are configured for Centrifugo connection tokens, the token was verified with the
+            // node's keys. It is then a regular Roost token, so apply its `topics` claim.
             var narrowing: TopicNarrowing?
             if let claims, configuration.connectionTokens.keys.isEmpty {
                 narrowing = try TokenClaims(claims).narrowing()

@@ -34,7 +34,8 @@ package struct LoginQueue<Login> {
     /// The waiting logins, oldest first.
     private var waiting: [(login: Login, address: NetworkAddress?)] = []
     private var inProgress: [NetworkAddress?: Int] = [:]
-    /// The histories are kept in two tables, with the same lifetime and size as the counters of ``LoginThrottle``.
+    /// The login history of each address is in one of two tables, `recent` and `older`. The tables have the same time
+    /// and size limits as those of ``LoginThrottle``.
     private var recent: [NetworkAddress?: History] = [:]
     private var older: [NetworkAddress?: History] = [:]
     private var recentSince: MonotonicTime
@@ -50,8 +51,8 @@ package struct LoginQueue<Login> {
         inProgress[address, default: 0] < Self.capacityOfAddress
     }
 
-    /// Adds a login. If the queue overflows, removes and returns the login with the highest rank, which can be the new
-    /// one.
+    /// Adds a login. If the queue overflows, removes and returns a login from the most suspicious address (the highest
+    /// ``Rank``). This can be the login that was just added.
     package mutating func enqueue(_ login: Login, from address: NetworkAddress?, at now: MonotonicTime) -> Login? {
         forgetOldHistories(at: now)
         updateHistory(of: address) { $0.attempts += 1 }
@@ -81,8 +82,8 @@ package struct LoginQueue<Login> {
         if failed { updateHistory(of: address) { $0.failures += 1 } }
     }
 
-    /// Removes and returns the logins whose clients have left. They count as failures. Otherwise, an attacker could
-    /// keep a low rank by always leaving just before the check.
+    /// Removes and returns the logins whose clients have disconnected. These logins count as failures. Otherwise, an
+    /// attacker could keep a high priority in the queue by always disconnecting just before the password check.
     package mutating func removeAbandoned(where isAbandoned: (Login) -> Bool) -> [Login] {
         var abandoned: [Login] = []
         for index in waiting.indices.reversed() where isAbandoned(waiting[index].login) {

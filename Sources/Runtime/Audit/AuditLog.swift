@@ -104,8 +104,9 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Writes the entries in `early` again if `$audit` was deleted after this node created it. Otherwise, drops the
-    /// copies once they are 10 minutes old.
+    /// Restores lost audit entries. `early` holds copies of the first entries that this node wrote after creating
+    /// `$audit`. If the topic has since been deleted, this method writes them again. Otherwise, it drops the copies
+    /// after 10 minutes.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

@@ -21,10 +21,10 @@ package struct MemoryShares {
     private static let rowBytes = 800
     /// The bytes needed to remember one message id.
     private static let messageIDBytes = 256
-    /// The node allows one stored consumer for this many bytes of its memory. A consumer needs only a fraction of that,
-    /// even if it grows to the 4 KiB that it may always save.
+    /// The node allows one stored consumer per 20 KiB of memory. A consumer needs only a fraction of that, even if its
+    /// saved state reaches 4 KiB, the size that is always allowed.
     private static let bytesPerConsumer = 20 << 10
-    /// A user's queue groups may track one message for this many bytes of ``groupBytes``.
+    /// Dividing ``groupBytes`` by this value gives the number of messages that one user's queue groups may track.
     private static let bytesPerGroupEntry = 1 << 10
 
     /// The hard limit on the number of topics: ``ShardSettings/TopicLimits/ceiling``.
@@ -72,9 +72,11 @@ package struct MemoryShares {
         consumerBytes = min(ShardSettings().consumers.bytes, bytes / 4)
         // Allow at least 4 MiB, which is enough for one group's queue and the full windows of a few members.
         groupBytes = min(ShardSettings().groups.memoryBytes, max(bytes / 8 / loops, 4 << 20))
-        // Allow at least 256 full windows. Above this limit, members get only 2 messages at a time.
+        // Allow at least 16,384 messages, which is enough for 256 members with 64 unacknowledged messages each. If a
+        // user's groups exceed `groupEntries`, their members get only 2 messages at a time.
         groupEntries = max(groupBytes / Self.bytesPerGroupEntry, 16_384)
-        // Allow at least 8 MiB, so that each user's eighth is enough for the full history of one topic.
+        // A user's share of this memory is one eighth. Allow at least 8 MiB in total, so that one share can hold the
+        // full history of a memory topic.
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
     }
 }

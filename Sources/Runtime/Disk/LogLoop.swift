@@ -238,7 +238,7 @@ struct LogLoop: ~Copyable {
                 cost += Self.cost(of: pending[end].record)
                 end += 1
             }
-            // A slice of the whole array is converted without a copy.
+            // If the slice covers all of `pending`, `Array` reuses the storage and copies nothing.
             let batch = Array(pending[start..<end])
             do {
                 if !hasFailed { try append(batch, pendingFrom: start) }

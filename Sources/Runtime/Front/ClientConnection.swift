@@ -29,8 +29,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     let dialect: any Dialect
     /// The client's address, if known.
     let address: NetworkAddress?
-    /// Swift's exclusivity checks are off, because each write would need several. No access spans a call that can
-    /// reach the connection.
+    /// Swift's exclusivity checks are off, because each write would need several of them. Accesses never overlap: no
+    /// code calls back into the connection while it is accessing this property.
     @exclusivity(unchecked) var outbound = Outbound(descriptor: nil)
     /// Output that did not fit into the main queue, `outbound`, because the client is slow. This backlog is sent after
     /// everything in `outbound`. The connection counts as congested until the backlog is empty.

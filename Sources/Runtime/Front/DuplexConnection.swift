@@ -38,8 +38,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     private var input = Input()
-    /// The sequence number of the last record that was in the log when the postponed requests arrived. The requests do
-    /// not wait for later records. See ``FrontLoop/submit(_:arrival:postponing:)``.
+    /// The sequence number of the log's newest record at the time when the postponed requests arrived. The requests may
+    /// have to wait until this record is delivered, but never for later records. See
+    /// ``FrontLoop/submit(_:arrival:postponing:)``.
     private var arrival = UInt64.max
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
@@ -134,7 +135,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .decode(let bytes):
             let count = bytes.withUnsafeReadableBytes { decode($0) }
             input.markDecoded(count)
-            // Leave out the input that still waits to be decoded, because decoding does not add to it.
+            // Count only the memory that decoding can increase: the postponed requests and the decoder's buffers. Leave
+            // out the input that is not decoded yet.
             loop.checkMemory(afterReadingFrom: self, holding: input.postponedRequestBytes + decoderBytes)
         case nil: break
         }
@@ -270,7 +272,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             // The client sent an invalid message. Discard the requests that came after it.
             _ = input.removeAllRequests()
             close(code: code, reason)
-        // If nothing may be postponed, the connection is about to close. The adapter's remaining work is then dropped.
+        // `mayPostpone` is false only if the connection is about to close. In that case, drop the protocol adapter's
+        // remaining work.
         case .yield: if mayPostpone, continueDialect() { input.postpone(requests: [.step(.yield)]) }
         default: break
         }
@@ -300,8 +303,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// reconnected already, and such a request would take the consumer away from its new connection.
     ///
     /// Drops nothing if the protocol adapter has buffered input, because that input may be waiting for the consumer.
-    /// Input that has not reached the adapter needs no consumer: MQTT publishes its messages through
-    /// ``Dialect/finalRequests()``.
+    /// Input that has not reached the adapter yet is no reason to open the consumer. MQTT can publish the messages in
+    /// such input without a consumer, through ``Dialect/finalRequests()``.
     private func droppingConsumerOpenings(
         from requests: [(connection: ConnectionID, request: Request)]
     ) -> [(connection: ConnectionID, request: Request)] {
@@ -372,7 +375,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             requests.append((connection, Self.rateLimitCharge))
             requests.append((session, request))
         case .end(let branch):
-            // The broker skips any postponed requests of the ended session.
+            // Some of these requests may be postponed until after the branch's session has ended. That is safe, because
+            // the broker skips the requests of an ended session.
             submit(&requests, mayPostpone: true)
             if let session = branches?.remove(branch) { loop.closed(session) }
         case .send(let text):
@@ -415,7 +419,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Queues the protocol adapter's remaining work behind the postponed requests.
     private func postponeDialectWork() {
-        // This step starts a new queue, so forget the arrival position of the previous queue's requests.
+        // If the queue is empty, `arrival` is left over from requests that have already run. Reset it.
         if !input.hasPostponedRequests { arrival = .max }
         input.postpone(requests: [.step(.yield)])
         scheduleTurn()

@@ -26,7 +26,7 @@ package final class DurabilityGauge: Sendable {
     /// If another thread increases the number during this call, the loop still finds out. Either this method returns
     /// the new number, or ``advance(to:)`` tells that thread to wake the loop.
     ///
-    /// - Parameter begun: called unless the loop was already waiting to be woken.
+    /// - Parameter begun: called only if the loop was not already waiting to be woken.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {
         if !awaited.exchange(true, ordering: .sequentiallyConsistent) { begun() }
         return reached.load(ordering: .sequentiallyConsistent)

@@ -63,13 +63,15 @@ extension FrontLoop {
     private func notify(_ notice: Notice, _ connection: ConnectionID) {
         switch notice {
         case .presence, .presenceCount:
-            // Only GraphQL watches presence in additional sessions (branches). Such a session ends with its
-            // subscription, so a postponed notice cannot reach a client that has unsubscribed.
+            // It is safe to postpone the notice for a branch (an additional session on a connection). Only GraphQL uses
+            // branches to watch presence, and it ends the branch when the client unsubscribes. So the notice cannot
+            // arrive after the unsubscribe.
             if case .branch = sessions.owner(of: connection) {
                 return presence.postpone(notice, for: connection, on: self)
             }
         case .subscriptionEnded:
-            // If the client is congested, this notice waits in its backlog, and the session lives on until then.
+            // Drop the postponed presence notices now. The session ends only when `subscriptionEnded` is written, and
+            // for a congested client that can be much later.
             if case .branch = sessions.owner(of: connection) { presence.dropNotices(for: connection) }
         default: break
         }

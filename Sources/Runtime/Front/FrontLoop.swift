@@ -25,8 +25,8 @@ package final class FrontLoop {
     /// Checks the passwords that clients send on their connections. Set before the first connection is accepted.
     var logins: LoginService?
     let port: FrontPort
-    /// Swift's exclusivity checks are off, because each message would need several. A function that receives the
-    /// counters as `inout` must not use this property.
+    /// Swift's exclusivity checks are off, because they would run several times for each message. Accesses must not
+    /// overlap: a function that receives the counters as `inout` must not also use this property.
     @exclusivity(unchecked) var counters = FrontCounters()
     let encoder: MessageEncoder
     /// Watches the node's memory while this loop reads and writes; nil if the node has no memory limit.
@@ -57,7 +57,7 @@ package final class FrontLoop {
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
-    /// Other types must use ``callShard(_:)`` for inputs that can cause effects.
+    /// If a call to the shard can produce effects, code outside this class must make it through ``callShard(_:)``.
     let shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
@@ -155,8 +155,10 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// Like ``callShard(_:)``, for one of many inputs. Returns true if the loop has used up its ``DeliveryTurn``. The
-    /// caller must then let the loop check its sockets (``LoopPause``).
+    /// Like ``callShard(_:)``, but also tracks the time spent. Use it when you pass many inputs to the shard in a row.
+    ///
+    /// Returns true if the loop has used up its time (``DeliveryTurn``). The caller must then let the loop check its
+    /// sockets (``LoopPause``).
     func callShardWithinTurn(_ input: (Shard, Now, inout [ShardEffect]) -> Void) -> Bool {
         callShard { shard, now, effects in
             turn.startSlice(at: now.monotonic)
@@ -305,9 +307,9 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
-        // The loop is in the middle of an effect, so new effects will run only after this call returns. The time limit
-        // below cannot measure them. To keep the work small, call `deliverStep` just once, or not at all if the loop is
-        // already behind with its deliveries.
+        // If the loop is in the middle of an effect, new effects run only after this call returns, so the time limit
+        // below would not cover them. In that case, limit the work by calling `deliverStep` just once. Skip even that
+        // call if the loop is already behind with its deliveries.
         guard !isExecuting else {
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
@@ -325,7 +327,7 @@ package final class FrontLoop {
             }
         } while shard.hasBacklog && !shard.isDeliveryHeld && now.monotonic <= end
         isDelivering = false
-        // Running a waiting input may have started a new turn, so also check the original deadline.
+        // `runWaitingInput` may have started a new turn with a later deadline. So also check `end`, the original one.
         let isOver = turn.end(at: now.monotonic) || now.monotonic > end
         if isOver || isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: isOver) }
         return hadRecords
@@ -335,7 +337,8 @@ package final class FrontLoop {
     private func runWaitingInput() -> Bool {
         guard let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) else { return false }
         input()
-        // Release the later records only now, because the input itself can start a delivery.
+        // Hold back later records until the input has run. The input can itself start a delivery, which must not
+        // include those records.
         shard.holdRecords(after: waitingInputs.nextSequence)
         return true
     }
@@ -366,7 +369,8 @@ package final class FrontLoop {
     func afterDelivering(
         through sequence: UInt64, bytes: Int = 0, hasOwnLimit: Bool = false, _ input: @escaping () -> Void
     ) {
-        // A loop that keeps up needs only one step, so the input rarely has to wait.
+        // Try to deliver the missing records right now. Unless the loop has fallen behind, one delivery step is enough,
+        // so `input` rarely has to be queued.
         if shard.deliveredThrough < sequence, waitingInputs.isEmpty, !isBehind, !isDeliveryDue {
             polling.stop()
             shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: settings.clock(), into: &effects)

@@ -22,7 +22,7 @@ package final class FrontPort: Sendable {
     private let requests = RequestBacklog()
     /// Limits the total size of the typing events that wait for this loop.
     let typing = TypingBudget()
-    /// Measures the other presence events that wait for this loop.
+    /// Tracks the total size of the presence events that are queued for this loop, except for typing events.
     let presence = PresenceBacklog()
     let fence = DeliveryFence()
 
@@ -62,8 +62,8 @@ package final class FrontPort: Sendable {
         }
     }
 
-    /// Schedules `body` on the loop, ahead of all records that the node receives from now on. `body` gets the local
-    /// sequence number of the last earlier record.
+    /// Schedules `body` on the loop. Records that reach the node after this call are not delivered until `body` has
+    /// run. `body` gets the local sequence number of the node's newest record at the time of this call.
     private func runBeforeNewRecords(_ body: @escaping @Sendable (FrontLoop, UInt64) -> Void) {
         let position = fence.raise()
         run { [fence] loop in
@@ -99,18 +99,19 @@ package final class FrontPort: Sendable {
         let events = typing.admit(reported)
         guard !events.isEmpty else { return }
         presence.add(events)
-        // A new member of a group must get the messages that are published after it has joined.
+        // If an event is about a group member, the loop must handle it before any newer records. Otherwise a new member
+        // could miss messages that were published after it joined.
         guard events.contains(where: { [.groupMember, .sharingConsumer].contains($0.key.scope.kind) }) else {
             return run { $0.presence.eventsArrived(events, on: $0) }
         }
         runBeforeNewRecords { $0.presence.eventsArrived(events, sentAt: $1, on: $0) }
     }
 
-    /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer.
-    /// If too much already waits for the loop, the message is dropped or refused (``RequestBacklog``,
-    /// ``PayloadBudget``).
+    /// Delivers a message from another event loop to this loop. The sender may be on this node or on a peer. If this
+    /// loop's queue is full, the message is dropped or refused (``RequestBacklog``, ``PayloadBudget``).
     ///
-    /// - Parameter services: sends the refusal of a group message. The loop cannot do that, because it may be blocked.
+    /// - Parameter services: used to tell the sender that a message for a group member was refused. This loop cannot
+    ///   send that answer itself, because it may be blocked.
     package func deliver(_ peerMessage: PeerMessage, answeringThrough services: some NodeServices) {
         switch requests.admit(peerMessage) {
         case .counted(let kind): enqueue(peerMessage, countedAs: kind)

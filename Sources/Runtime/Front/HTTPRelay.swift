@@ -158,8 +158,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             // never happens if every read ends in the middle of a request head.
             held.discardReadBytes()
             held.writeBuffer(&bytes)
-            // Check the memory before the HTTP handlers get the input. After that, closing the connection would not
-            // free the input immediately.
+            // Check the memory now, because the check may close the connection to free its input. Once the HTTP
+            // handlers have the input, closing would no longer free it immediately.
             let unfinished = framing.isInsideRequest ? heldBytes : 0
             front.confined?.checkMemory(
                 afterReadingFrom: context.channel, holding: max(unfinished, held.readableBytes), unfinished: unfinished)

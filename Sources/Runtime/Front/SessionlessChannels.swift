@@ -1,7 +1,7 @@
 import NIOCore
 
-/// The open channels of one event loop that have no session: HTTP connections, and TLS connections before their first
-/// request. Only that event loop may use this object.
+/// Tracks the open channels that have no session: HTTP connections, and TLS connections before their first request.
+/// Each event loop has its own instance, and only that loop may use it.
 final class SessionlessChannels {
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
 

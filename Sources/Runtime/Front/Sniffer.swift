@@ -102,8 +102,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         hasInput = true
         // A refused client can keep sending while TLS shuts down. That input is dropped.
         guard !isDecided else { return }
-        // Check the memory before the HTTP handlers get the input. After that, closing the connection would not free
-        // the input immediately.
+        // Check for a memory shortage before passing the input to the HTTP handlers. Once the handlers hold the input,
+        // closing the connection does not free it immediately.
         if loop.mustRefuseInput(holding: received.count + bytes.count, unfinished: received.count) {
             loop.counters[.evicted] += 1
             stopSniffing()

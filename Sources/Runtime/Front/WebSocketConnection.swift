@@ -204,7 +204,7 @@ final class WebSocketConnection: DuplexConnection {
 
     override func writeReply(_ opcode: Opcode, _ message: [UInt8]) {
         guard let count = appendToLastBuffer(opcode, message) else { return super.writeReply(opcode, message) }
-        // Extending the buffer may have sent it, and so have filled the socket.
+        // `appendToLastBuffer` may also send the buffer. That can fill the socket and make the connection congested.
         if isCongested { countUnread(count) }
     }
 
@@ -212,7 +212,8 @@ final class WebSocketConnection: DuplexConnection {
         if appendToLastBuffer(.text, text) == nil { super.writeNotice(text) }
     }
 
-    /// Appends a frame to the last queued buffer, and returns its size. Returns nil if it needs a buffer of its own.
+    /// Appends a frame to the last queued buffer, and returns the frame's size. Returns nil if the frame needs a buffer
+    /// of its own.
     private func appendToLastBuffer(_ opcode: Opcode, _ message: [UInt8]) -> Int? {
         // The header of a short frame has at most 4 bytes (RFC 6455 §5.2).
         guard !loop.encoder.compresses(message, window: window), canExtendLastBuffer(by: message.count + 4) else {

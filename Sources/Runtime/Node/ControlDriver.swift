@@ -45,7 +45,8 @@ package final class ControlDriver: Sendable {
     private let loop: any EventLoop
     private let inbox: Mutex<Inbox>
     private let confirmations = Mutex<[UInt64: @Sendable () -> Void]>([:])
-    /// Only the control loop may wait for this lock, because the control plane can be busy for seconds.
+    /// The control plane can hold this lock for seconds, so only the control loop may block on it. Other threads must
+    /// use `withLockIfAvailable`.
     private let core: Mutex<Core>
     /// Set by ``end()``. Later requests are refused, because a stopped event loop would drop them and leave the caller
     /// waiting forever.
@@ -191,13 +192,15 @@ package final class ControlDriver: Sendable {
         return bytes > 0 && bytes <= directReceiveLimit
     }
 
-    /// Processes frames, unless earlier inputs are queued or a timer is due. Returns whether it did.
+    /// Processes frames from peers, unless earlier inputs are queued or a timer is due. Returns whether it processed
+    /// them.
     ///
-    /// The only other input that this method processes is new records. Everything else is left to the control loop.
-    /// A frame can still take a while: an acknowledgement can make this node send a whole window of records.
+    /// It also processes any new records, but leaves all other inputs to the control loop. Even so, the call can take a
+    /// while: one acknowledgement can make this node send a whole window of records.
     private func applyIfIdle(_ frames: [ControlPlane.Input], _ core: Core) -> Bool {
         let now = core.clock().monotonic
-        // Mark a wakeup as pending, so that the frames' records do not wake the loop when they reach the inbox.
+        // Applying the frames can add records to the inbox, which could wake the control loop. This method processes
+        // those records itself, so prevent the wakeup by marking it as already pending.
         guard core.host != nil, now < core.timerAt, inbox.withLock({ $0.requestWake(if: $0.hasLanes && $0.isEmpty) })
         else { return false }
         core.apply(frames, at: now)
@@ -276,9 +279,11 @@ package final class ControlDriver: Sendable {
         post(.confirmAnnouncements(loop: loop, id: id))
     }
 
-    /// Keeps a callback until the confirmation `id` arrives. The control plane silently forgets requests beyond the
-    /// limit of ``PendingConfirmations``. The ids are consecutive, so this method drops the callback that is that many
-    /// ids older.
+    /// Keeps a callback until the confirmation `id` arrives.
+    ///
+    /// If more than `PendingConfirmations.limit` requests are pending, the control plane silently forgets some of them.
+    /// To avoid leaking callbacks, this method drops the callback for `id - limit`. This works because the ids are
+    /// consecutive.
     private func awaitConfirmation(_ id: UInt64, _ confirmed: @escaping @Sendable () -> Void) {
         confirmations.withLock {
             $0[id] = confirmed

@@ -88,7 +88,8 @@ extension Engine: NodeServices {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
             if peer != nil, case .instruction(var instruction) = peerMessage {
-                // If a busy loop 0 had to pass the instruction on, later records could reach the other loops first.
+                // Send the instruction to every event loop directly, instead of letting loop 0 forward it. Loop 0 may
+                // be busy, and newer records could then reach the other loops before the instruction does.
                 instruction.isSentToEachLoop = true
                 for port in loops.all { port.deliver(.instruction(instruction), answeringThrough: self) }
                 return

@@ -37,7 +37,7 @@ package protocol NodeServices: Sendable {
     /// typing. Every loop receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
     func announce(_ changes: [PresenceChange])
 
-    /// Whether too many presence events wait for any event loop of this node (``PresenceBacklog``).
+    /// Whether at least one event loop of this node has too many queued presence events (``PresenceBacklog``).
     var hasPresenceBacklog: Bool { get }
 
     /// Calls `confirmed` when every reachable member has acknowledged all earlier subscription and presence changes.

@@ -17,7 +17,7 @@ package enum ProcessHeap {
     package static func configure() {
         // With huge pages, touching one byte can make 2 MiB resident.
         roost_disable_huge_pages()
-        // The first setting applies only to arenas that do not exist yet.
+        // `arenas.dirty_decay_ms` applies only to arenas that jemalloc creates later, so also update each existing one.
         write(decayTime, to: "arenas.dirty_decay_ms")
         for arena in 0..<(read(UInt32.self, from: "arenas.narenas") ?? 0) {
             write(decayTime, to: "arena.\(arena).dirty_decay_ms")
@@ -30,7 +30,7 @@ package enum ProcessHeap {
     ///
     /// Returns `Int.max` if jemalloc was built without statistics.
     package static func allocatedBytes() -> Int {
-        // The allocator updates its statistics only when the epoch is written.
+        // jemalloc caches its statistics. Writing to its `epoch` setting refreshes them.
         write(UInt64(1), to: "epoch")
         return read(Int.self, from: "stats.allocated") ?? .max
     }

@@ -13,7 +13,7 @@ struct HeadLines {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
             return nil
         }
-        // The scans cannot run past the head, because it ends with CRLF and each of them stops at a CR.
+        // The loops below cannot read past the end of the head: every scan stops at a CR, and the head ends with CRLF.
         var startLength = 0
         while (0x20...0x7E).contains(bytes[startLength]) { startLength += 1 }
         guard isLineBreak(at: startLength, in: bytes) else { throw .startLineInvalid }
@@ -70,8 +70,8 @@ struct HeadLines {
     private static func endOfContent(from start: Int, in bytes: UnsafeRawBufferPointer) -> Int {
         let ones: UInt64 = 0x0101_0101_0101_0101
         var end = start
-        // Browsers send long values, so skip eight bytes at a time. Subtracting 0x20 sets the high bit of a control
-        // character, and adding 1 sets that of DEL. Non-ASCII bytes end this loop too.
+        // Browsers send long values, so check eight bytes at a time. Stop at a control character, DEL or a non-ASCII
+        // byte. Such a byte has its high bit set after subtracting 0x20 or after adding 1. Printable ASCII never does.
         while end + 8 <= bytes.count {
             let word = bytes.loadUnaligned(fromByteOffset: end, as: UInt64.self)
             let highBits: UInt64 = (word &- ones &* 0x20) | (word &+ ones)

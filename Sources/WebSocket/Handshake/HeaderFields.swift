@@ -11,8 +11,8 @@ package struct HeaderFields: Equatable, Sendable {
 
     private let head: [UInt8]
     private let fields: [Field]
-    /// One bit for each length that a header's name has, modulo 64. Most lookups are for headers that the request does
-    /// not have, and this mask answers most of them without a search.
+    /// A bit mask of the lengths of the header names, modulo 64. For example, `Host` sets bit 4. Most lookups ask for a
+    /// header that is absent, and the mask usually reveals this without a search.
     private let nameLengths: UInt64
 
     init(_ fields: [Field], in head: [UInt8]) {
@@ -96,7 +96,8 @@ package struct HeaderFields: Equatable, Sendable {
         guard range.count == word.utf8CodeUnitCount else { return false }
         let letters = word.utf8Start
         return head.withUnsafeBufferPointer { head in
-            // Most clients use the usual spelling, so first skip equal bytes, eight at a time.
+            // Most clients use the same capitalization as `word`. So start with an exact comparison, eight bytes at a
+            // time, and ignore case only for the remaining bytes.
             let (sent, usual) = (UnsafeRawBufferPointer(head), UnsafeRawPointer(letters))
             var start = 0
             while start &+ 8 <= range.count,

@@ -71,7 +71,7 @@ package final class RequestHead: Equatable, Sendable {
     /// Unicode combining marks, which Swift takes quadratic time to compare.
     private func checkEscapes() throws(HeadError) {
         var (run, limit) = (0, Self.pathNonASCIILimit)
-        // Each non-ASCII byte takes three characters (`%XX`), so a short URL cannot contain too many of them.
+        // A URL this short cannot exceed the limit, because each non-ASCII byte takes three characters (`%XX`).
         guard target.utf8.count > 3 * limit else { return }
         var rest = Array(target.utf8)[...]
         while let byte = rest.popFirst() {

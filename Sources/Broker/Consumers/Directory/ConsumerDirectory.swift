@@ -46,12 +46,12 @@ package struct ConsumerDirectory {
     /// For each group, the users who are currently connected as members.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
     private var reviews = ReviewQueue()
-    /// Limits the writes that open and close consumers. Writes that save a consumer's progress have a separate budget,
-    /// so they cannot use up this one and keep a user's clients from reconnecting.
+    /// Limits the writes that open and close consumers. Writes that save a consumer's progress use `saveBudget`
+    /// instead. With a single budget, frequent saves could keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
-    /// The writes that an open consumer waits for, collected since the last call of `drainWrites`. `holder` is the
-    /// address of that consumer. It must be notified once the write is replicated.
+    /// The writes that open consumers are waiting for, collected since the last call of `drainWrites`. Once a write is
+    /// replicated, the consumer at the address `holder` must be notified.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
@@ -69,7 +69,7 @@ package struct ConsumerDirectory {
         loader = ConsumerTableLoader(settings: settings)
     }
 
-    /// Returns the directory's new writes that a consumer waits for. Call this after each input to the directory.
+    /// Removes and returns the writes that consumers are waiting for. Call this after each input to the directory.
     ///
     /// For each write, `holder` is the address of the waiting consumer. The caller must notify that consumer once the
     /// write is replicated.

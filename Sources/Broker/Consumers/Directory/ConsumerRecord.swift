@@ -72,7 +72,7 @@ package struct ConsumerRecord: Sendable {
     /// This field is encoded last, so that older versions can ignore it.
     var rights: ConsumerRights?
 
-    /// The approximate size in bytes that a write of the record costs. See also ``memorySize``.
+    /// Roughly how many bytes are written when the record is saved. See also ``memorySize``.
     var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) + (rights?.encoded.count ?? 0) }
 
     /// The approximate memory that the record's contents use, in bytes. This leaves out the key, and the fixed cost

@@ -8,8 +8,8 @@ import Model
 /// Each user has a token bucket of bytes. A write is charged even if the bucket is empty. The user is then in *debt*,
 /// and the caller slows the user down.
 package struct WriteBudget {
-    /// The first 4 KiB of each record do not count towards the rate limit, so ordinary consumers never put a user in
-    /// debt.
+    /// The first 4 KiB of each record do not count towards the rate limit. An ordinary consumer's record fits into this
+    /// size, so it never makes a user exceed the limit.
     static let freeBytes = 4_096
     private static let bytesPerSecond = 4 << 20
     /// How long an empty token bucket takes to refill completely.

@@ -86,9 +86,9 @@ struct ConsumerGroup {
     /// treat all members equally. So `home` is 0, an id that no node has.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The topics that have messages waiting for a free group member. There is one list for each set of member
-    /// permissions, and its key is their hash (``SharingMember/rights``). A list holds topics that those permissions
-    /// allow a member to consume, so a topic can be in several lists.
+    /// The topics that have messages waiting for a free group member. Members with the same permissions share one list,
+    /// keyed by the hash of those permissions (``SharingMember/rights``). Each list holds only topics that its members
+    /// may consume. A topic can be in several lists.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
     /// The waiting topics that the group retries on a timer.
     ///

@@ -1,15 +1,18 @@
 import Model
 
-/// Makes a consumer group's ack timeouts wait for the messages that are already in the loop's ``GroupInbox``.
+/// Delays a consumer group's acknowledgement timeouts until the loop has processed the messages that are already in its
+/// ``GroupInbox``.
 ///
-/// An overdue delivery, or its acknowledgement, may still be in that inbox. Without the barrier, a busy loop would add
-/// another copy after each timeout, and fall further and further behind. A timeout never waits for messages that arrive
-/// later, so other groups cannot delay it forever.
+/// A delivery may look overdue only because it, or its acknowledgement, is still in that inbox. Without the barrier, a
+/// busy loop would queue the delivery again after each timeout, and fall further and further behind. A timeout never
+/// waits for messages that arrive later, so other groups cannot delay it forever.
 struct TimeoutBarrier {
-    /// When the waiting timeout was noticed, and where the inbox ended at that time.
+    /// Set while a timeout is postponed. `since` is when the timeout was noticed. `inboxEnd` is the end position of the
+    /// inbox at that time. The timeout takes effect once the loop has processed the inbox up to that position.
     private var waiting: (since: MonotonicTime, inboxEnd: Int)?
 
-    /// Returns the time up to which deliveries count as overdue; nil if the caller must ask again later.
+    /// Returns the time to compare ack deadlines with, in order to find overdue deliveries. Returns nil while earlier
+    /// messages are still in the inbox; the caller must then ask again later.
     ///
     /// - Parameter inbox: the current ``GroupInbox/positions``.
     mutating func cutoff(at now: MonotonicTime, inbox: Range<Int>) -> MonotonicTime? {

@@ -1,6 +1,7 @@
-/// Remembers the series of peer messages in which a message could not be sent. See ``Envelope/series``.
+/// Remembers which series of peer messages are broken. A series consists of the parts of one answer
+/// (``Envelope/series``). It is broken if one part could not be sent.
 ///
-/// A series lasts only as long as its request, so this type remembers only the latest ones.
+/// Only recent series are kept, because a series no longer matters once its request has ended.
 struct BrokenSeries {
     /// At least this many series are remembered.
     private static let limit = 16_384

@@ -4,9 +4,9 @@ import Model
 /// their heartbeats.
 ///
 /// Normally, a node pushes its own records to all its peers. But it may crash after sending a record to node A and
-/// before sending it to node B. So A and B each count the records on their disks that came from node processes that
-/// have stopped pushing. Each hashes its counts. If the two hashes differ, one node may need to pull records from the
-/// other.
+/// before sending it to node B. To detect this, A and B look at every process that has exited or is unreachable. They
+/// count that process's records on their own disks, and hash the counts. If the two hashes differ, one node may need to
+/// pull records from the other.
 package struct DigestComparison {
     /// When the peer's digest last matched this node's; nil if the peer's latest digest differs.
     package private(set) var lastEqual: MonotonicTime?

@@ -1,9 +1,9 @@
 import Model
 
-/// The encoded form of the records that were last sent from the ``RecordTail``. Peers that are up to date get the same
-/// records one after another, so only the first of them needs to encode each record.
+/// A cache of the encoded records that were last sent from the ``RecordTail``. This node sends the same records to
+/// every peer that is up to date. With the cache, it encodes each record once instead of once per peer.
 package struct EncodedRecords {
-    /// The maximum size of the encoded records, in bytes. It holds several full frames.
+    /// The maximum total size of the encoded records, in bytes. This is enough for several full frames.
     package static let byteLimit = 256 * 1_024
 
     /// Consecutive records, each encoded as a ``LaneItem``.
@@ -19,7 +19,8 @@ package struct EncodedRecords {
 
     package var byteCount: Int { bytes.count }
 
-    /// Appends a record of the tail to a frame. All calls must pass the same tail, and frames with the same size limit.
+    /// Appends the record `tail[index]` to a frame, and reuses its encoded form if that is cached. Every call must pass
+    /// the same `tail`, and every `body` must have the same size limit.
     package mutating func append(recordAt index: Int, of tail: RecordTail, to body: inout FrameBody) {
         let end = first + ranges.count
         if body.version == version, index >= first, index < end {
@@ -28,7 +29,8 @@ package struct EncodedRecords {
         let start = body.bytes.count
         body.append(.record(tail[index].record))
         let size = body.bytes.count - start
-        // A refused record is not kept, because the refusal must be reported for each peer.
+        // Do not cache a record that `body` refused as too large. The refusal must be reported for each peer, and a
+        // cache hit would skip that report.
         guard size <= Self.byteLimit, body.refused.isEmpty else { return }
         if body.version != version || index != end || bytes.count + size > Self.byteLimit {
             bytes.removeAll(keepingCapacity: true)

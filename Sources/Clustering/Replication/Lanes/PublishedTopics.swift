@@ -15,7 +15,7 @@ package struct PublishedTopics {
 
     package init() {}
 
-    /// Lists a memory topic when this process first publishes to it. Does nothing for any other record.
+    /// If `record` is this process's first message in a memory topic, adds that topic to the list.
     package mutating func published(_ record: Record) {
         guard record.position == 0, let message = record.message, message.offset == 1 else { return }
         insert(message.topic)

@@ -34,7 +34,8 @@ package struct SyncedRecords {
             bytes = RecordTail.cost(of: item.record)
         }
 
-        /// Whether this record comes later in the same journal, so that its position covers the other record too.
+        /// Whether this record comes after `other` in the same journal. If so, marking this record as synced also marks
+        /// `other` as synced.
         func follows(_ other: Entry) -> Bool {
             position > other.position && slot == other.slot && origin == other.origin
         }

@@ -41,7 +41,8 @@ package struct FrameBody {
         returnable.append(SentEnvelope(range: start..<writer.bytes.count, envelope: envelope))
     }
 
-    /// Appends an item that another frame with the same version and size limit has accepted.
+    /// Appends an item that is already encoded. The bytes must come from another frame with the same version and size
+    /// limit, because this method does not check them.
     mutating func append(encoded item: ArraySlice<UInt8>) {
         precondition(!isFull, "the frame body is already full")
         if isEmpty { writer = ByteWriter(reservingCapacity: 512) }

@@ -78,7 +78,8 @@ package struct LaneFrame: Sendable {
         var frame = LaneFrame(
             version: version, sequence: try reader.ordinal(), received: try reader.ordinal(),
             durable: try reader.ordinal(), credit: try reader.varint(), items: [])
-        // Most frames hold small messages. Make room for them now, because growing the array moves all its items.
+        // Reserve capacity up front, because growing the array moves all its items. The estimate assumes small
+        // messages, as in most frames.
         frame.items.reserveCapacity(min(reader.remaining, targetBytes) / typicalItemBytes)
         var previous: Message?
         while !reader.isAtEnd {

@@ -61,8 +61,10 @@ package final class CentrifugoConversation: Dialect {
         return .failure(.authenticationRequired)
     }
 
-    /// The client's own `unsubscribe` counts too. After it, this adapter no longer knows the subscription, so neither
-    /// the backend nor an expired token could end it.
+    /// Whether the request takes a right away, and so must run ahead of postponed requests.
+    ///
+    /// This includes an `unsubscribe` that the client itself sent, because this adapter then forgets the subscription.
+    /// If the request waited, messages would continue, and neither the backend nor an expired token could stop them.
     package func isRevocation(_ request: Request) -> Bool {
         switch request.command {
         case .unsubscribe, .assume: true
@@ -118,8 +120,8 @@ package final class CentrifugoConversation: Dialect {
         return outbox.drainSteps()
     }
 
-    /// Runs the waiting commands that can run now. Verifies at most `tokenLimit` tokens, and asks for another turn if
-    /// there are more.
+    /// Runs the queued commands that are ready. Verifies at most `tokenLimit` tokens. If the next command would exceed
+    /// that limit, stops and asks the connection to continue later.
     private func runBacklog(tokenLimit: Int = 0) {
         guard case .connected = stage, !outbox.isWaitingForTurn else { return }
         var tokenCount = 0
@@ -379,7 +381,8 @@ package final class CentrifugoConversation: Dialect {
             return
         }
         switch instruction.action {
-        // The close may be waiting behind the client's postponed requests. Do not let the subscription live that long.
+        // End the subscription now, although the connection is about to close. The close may have to wait behind the
+        // client's postponed requests, and the client must not receive the channel's messages meanwhile.
         case .inChannel(let name, .serverUnsubscribe) where outbox.isClosed:
             guard let channel = try? CentrifugoChannel(name, identity.settings) else { return }
             subscriptions.end(channel.topic, .final, &outbox)

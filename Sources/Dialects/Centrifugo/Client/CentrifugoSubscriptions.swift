@@ -138,7 +138,8 @@ struct CentrifugoBacklog {
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private(set) var bytes = 0
-    /// The topics whose `subscribe` may have finished, so that their commands can run.
+    /// The topics for which a `subscribe` may have finished. The commands that wait for these topics may now be ready
+    /// to run.
     private var released: [TopicName] = []
 
     /// The limits for the number and total size of waiting commands. A client that exceeds either limit is
@@ -198,7 +199,8 @@ struct CentrifugoBacklog {
 }
 
 extension CentrifugoCommand {
-    /// Whether the command has a token to verify. Ignores `connect`, because a client sends it only once.
+    /// Whether the command has a token to verify. Verifying is slow, so such commands must wait for their turn. False
+    /// for `connect`, which needs no throttling because a client sends it only once.
     var hasToken: Bool {
         switch action {
         case .refresh(let token), .inChannel(_, .refresh(let token)): !token.isEmpty

@@ -16,7 +16,8 @@ struct CentrifugoCommand {
         case rpc(method: String, CentrifugoData?)
         case send
         case inChannel(String, ChannelAction)
-        /// Stands for a frame that could not be decoded. It closes the connection when its turn comes.
+        /// A placeholder for a frame that could not be decoded. When the node reaches this command, it closes the
+        /// connection.
         case malformed(reason: String)
     }
 

@@ -70,7 +70,8 @@ extension String {
         guard let text = String(validating: bytes, as: UTF8.self), text.streamSafe.utf8.count == bytes.count else {
             return nil
         }
-        // Compare numbers, because looking up the Unicode properties of every code point is slow.
+        // Find control characters and noncharacters by their numeric ranges. Looking up the Unicode properties of every
+        // code point would be slow.
         for scalar in text.unicodeScalars {
             let isControl = scalar.value < 0x20 || (0x7F...0x9F).contains(scalar.value)
             let isNoncharacter = (0xFDD0...0xFDEF).contains(scalar.value) || scalar.value & 0xFFFE == 0xFFFE

@@ -13,8 +13,8 @@ struct PusherWebhookQueue {
     static let byteLimit = 32 << 20
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
-    /// How long to retry a failed request before dropping its events. The time is measured from when the request's
-    /// oldest event was queued. Events of public channels count only if the request has no others.
+    /// How long to retry a failed request before dropping its events. The period starts when the request's oldest event
+    /// was queued. If the request mixes events of public and non-public channels, the oldest non-public event is used.
     static let retryPeriod: Duration = .seconds(300)
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 

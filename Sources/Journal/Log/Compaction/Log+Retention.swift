@@ -35,7 +35,8 @@ extension Log {
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
         var dropped = DeadBytes()
         let oldest = retention.seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
-        // Do not expand the compact index of a topic that has nothing to drop.
+        // A topic with a single message can have a compact index, which the code below would expand to a full one.
+        // Avoid that by returning early if the message is within the retention limits.
         if let (time, size) = topics.singleMessage(of: key),
             !retention.isExceeded(byMessages: 1, bytes: UInt64(size)), time.wall.milliseconds >= oldest
         {

@@ -82,8 +82,8 @@ package struct IndexBudget: Sendable {
     ///   whose topics take little memory are not blocked at once. See ``IndexShortage``.
     package init(limit: Int) { self.limit = limit }
 
-    /// Whether a measurement is unfinished, or owners are blocked because of an outdated one. If so, call
-    /// ``update(from:mayHaveShrunk:)`` again soon.
+    /// Whether the caller must call ``update(from:mayHaveShrunk:)`` again soon. True while a measurement is in
+    /// progress. Also true if some users' topics are blocked, but the index may have shrunk since it was last measured.
     package var isMeasuring: Bool { measurement != nil || mustRepeat }
 
     private var mustRepeat: Bool { isOutdated && shortage != .nobody }

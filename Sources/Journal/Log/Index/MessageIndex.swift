@@ -41,7 +41,7 @@ package struct MessageIndex: Sendable {
     /// How copies of a message are recognized.
     package struct Deduplication: Sendable {
         /// The duplicate window. Two messages with the same ``RepeatKey`` are copies if they are at most this far apart
-        /// in time. A copy of a copy counts too (see ``DuplicateIndex``).
+        /// in time. If B is a copy of A, and C is a copy of B, then C is also a copy of A (see ``DuplicateIndex``).
         let window: Duration
         /// The secret for the hashes of message keys.
         var secret: SipHash.Key
@@ -177,10 +177,10 @@ package struct MessageIndex: Sendable {
         return true
     }
 
-    /// Adds messages of one partition that have no id, no time to live and no row. Returns the size on disk of those
-    /// that were not in the index yet.
+    /// Adds several messages from the same partition. The messages must have no id and no time to live, and must not be
+    /// table rows. Skips messages that are already in the index, and returns the size on disk of the others.
     ///
-    /// - Parameter base: the position in the segment from which the positions of `frames` count.
+    /// - Parameter base: a position in the segment. The positions in `frames` are relative to it.
     mutating func append(
         restOfBurst burst: ArraySlice<Sequenced>, of partition: Partition, frames: ArraySlice<BatchWriter.Frame>,
         segment: UInt32, at base: Int
@@ -188,7 +188,8 @@ package struct MessageIndex: Sendable {
         let number = number(of: partition)
         var added = 0
         for (index, frame) in zip(burst.indices, frames) {
-            // A variable for the record would cost atomic operations on memory that other threads use.
+            // Repeat `burst[index].record` instead of copying it into a local variable. A copy would update reference
+            // counts, and these atomic operations are slow on memory that other threads also use.
             let entry = Entry(
                 burst[index].record.message!, of: burst[index].record, sequence: frame.sequence, segment: segment,
                 position: base + frame.position, size: frame.size)
@@ -403,7 +404,7 @@ package struct MessageIndex: Sendable {
         return oldest
     }
 
-    /// Marks newly expired messages. Calls `onExpiry` with each entry as it was before.
+    /// Marks newly expired messages. For each of them, `onExpiry` gets the index entry as it was before being marked.
     package mutating func expire(at now: WallTime, onExpiry: (Entry) -> Void) {
         guard expiring > 0 else { return }
         var expiredCount = 0

@@ -149,7 +149,7 @@ private struct CompactEntry: Sendable {
     /// The size of the frame without the payload.
     private let overhead: UInt16
 
-    /// Returns nil if `index` cannot be rebuilt from the result.
+    /// Creates the compact form of an index with one message. Returns nil if that form would lose information.
     init?(_ index: MessageIndex, empty: MessageIndex) {
         guard let (entry, partition) = index.onlyMessage(addedTo: empty),
             entry.offset == 1, entry.expiry == .max, entry.flags.isEmpty,

@@ -57,7 +57,7 @@ package struct PackedBlock: Sendable {
         }
     }
 
-    /// Writes the numbers of some rows to the start of each column of `table`.
+    /// Unpacks the values of `rows` into `table`, column by column. Column `n` starts at index `n * columnLength`.
     private func unpack(_ rows: Range<Int>, into table: UnsafeMutableBufferPointer<UInt64>, columnLength: Int) {
         let step = Int(rowWidth)
         var start = rows.lowerBound * step

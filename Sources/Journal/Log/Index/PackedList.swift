@@ -14,8 +14,9 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// stays the same when the first element is removed. The number is the index plus `packed.lowerBound`.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
     private var peak = PeakCount()
-    /// The numbers of the list's compressed elements. An element's number is its index plus the start of this range.
-    /// Removing the first element advances the start, even if the first block still stores that element.
+    /// The range of element numbers that are stored in compressed blocks. The element at index `i` has the number
+    /// `packed.lowerBound + i`. Removing the first element increments `lowerBound`, even if the first block still
+    /// stores that element.
     private var packed = 0..<0
     /// The newest elements, which are not compressed yet.
     private var tail = SmallArray<Element>()

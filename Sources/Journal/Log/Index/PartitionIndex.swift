@@ -50,8 +50,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Searches need the times in ascending order, so never store a time below the previous one. A duplicate message
-        // can have such a time, because its timestamp must be close to that of the original message.
+        // Searches need the times in ascending order, so never store a time below the previous entry's. A duplicate
+        // message can be out of order, because its timestamp must be close to that of the original message.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -174,7 +174,7 @@ struct PartitionIndex: Sendable {
         return storage.countMatches(
             in: range,
             allMatch: { block in
-                // All entries of the block count if none has expired and none has a flag other than `hasCopies`. One
+                // Count the whole block if no entry has expired and no entry has a flag other than `hasCopies`. One
                 // comparison is enough to check the flags, because `hasCopies` is the lowest bit.
                 block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
                     && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time

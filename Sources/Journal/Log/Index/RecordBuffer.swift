@@ -6,7 +6,8 @@ struct RecordBuffer: Sendable {
     /// The approximate memory used by one record, in bytes, not counting its payload.
     static let overhead = 256
 
-    /// Smaller than a whole `Sequenced`. It is not a tuple, because the runtime destroys tuples in a slow, generic way.
+    /// A record and its sequence number, which take less memory than a whole `Sequenced`. This is a struct because the
+    /// Swift runtime uses slow, generic code to destroy tuples.
     private struct Element {
         let sequence: UInt64
         let record: Record

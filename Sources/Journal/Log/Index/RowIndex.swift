@@ -65,12 +65,12 @@ struct RowIndex: Sendable {
         return location
     }
 
-    /// Removes the outdated versions of rows that are no longer needed, and returns their locations. An outdated
-    /// version is needed until its replacement is durable. Does nothing while there are only a few outdated versions.
+    /// Removes each outdated row version whose replacement is durable, and returns the locations of the removed
+    /// versions. Does nothing until more than 1/16 of the table's `count` messages are outdated.
     mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }
-        // Build a new dictionary. Removing the entries would leave every table with the capacity of its busiest moment.
+        // Build a new dictionary to free memory. Removing entries from the old one would not reduce its capacity.
         superseded = superseded.filter { $0.value.by > through }
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }

@@ -84,7 +84,8 @@ package struct BufferGuard {
             nextHeapMeasurement = .zero
             return resident
         }
-        // Growth means that the allocator has probably used up the free memory that `uncountedBytes` stands for.
+        // Measure the heap early if the resident memory has changed a lot. If it has grown, the allocator has probably
+        // used up its free memory, so `uncountedBytes` is too high.
         if now >= nextHeapMeasurement || abs(resident - earlierResident) > residentTolerance {
             earlierResident = resident
             nextHeapMeasurement = now + Self.heapInterval

@@ -96,8 +96,8 @@ package struct MemoryEmergency {
     /// The memory limit plus an eighth, in bytes. A memory emergency can begin only if the process uses more than this.
     var threshold: Int { limit + limit / 8 }
 
-    /// The memory limit plus three sixteenths, in bytes. An emergency is *critical* above this level. It leaves little
-    /// room: by default, the node's container has only a third more memory than the limit.
+    /// The memory limit plus three sixteenths, in bytes. Above this level, an emergency is *critical*, because the
+    /// node's container is nearly full. By default, the container has only a third more memory than the limit.
     var criticalLevel: Int { threshold + limit / 16 }
 
     /// The memory limit plus a quarter, in bytes. Above this much resident memory, the system may soon kill the node.

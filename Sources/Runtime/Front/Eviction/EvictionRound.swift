@@ -1,9 +1,9 @@
 /// Collects the memory estimates of all event loops, and chooses the connections to close. A round begins when the
 /// ``MemoryGuard`` finds the node above its limit. It is complete when every loop has answered.
 ///
-/// A blocked loop can keep a round open for seconds. The connections that caused the shortage may be on that loop, so
-/// it would be unfair to close the largest connections of the other loops. But those connections must not fill the
-/// memory in the meantime. So an incomplete round judges connections only by their growth during the round.
+/// A blocked loop can take seconds to answer. The connections that caused the shortage may be on that loop, so it would
+/// be unfair to close the largest connections of the other loops. But the other loops must not fill the memory in the
+/// meantime. So until all loops have answered, connections are chosen only by how much they grew during the round.
 struct EvictionRound {
     /// A candidate and the index of its event loop.
     typealias Entry = (loop: Int, candidate: EvictionCandidate)
@@ -13,7 +13,8 @@ struct EvictionRound {
     private let isEmergency: Bool
     /// The first and the latest answer of each loop; nil until the loop has answered.
     private var answers: [(first: [EvictionCandidate], latest: [EvictionCandidate])?]
-    /// The loops that answered the latest request. Older answers may list connections that were already chosen.
+    /// The loops that answered the latest request for estimates. The other loops' answers are outdated: they may list
+    /// connections that were already chosen for closing.
     private var responsiveLoops: Set<Int> = []
 
     /// - Parameters:
@@ -32,10 +33,11 @@ struct EvictionRound {
     /// The loops that have not answered yet.
     var missingLoops: [Int] { answers.indices.filter { answers[$0] == nil } }
 
-    /// How many bytes memory use may grow before an incomplete round closes connections.
+    /// If memory use grows by more than this many bytes, the round closes connections even though some loops have not
+    /// answered yet.
     private var allowance: Int { limit / 8 }
 
-    /// Whether the node has grown by more than the allowance during the round.
+    /// Whether the node's memory use has grown by more than `allowance` since the round began.
     func hasGrown(to used: Int) -> Bool { used - usedAtStart > allowance }
 
     /// Adds new answers, by the index of their loop.
@@ -52,14 +54,16 @@ struct EvictionRound {
         guard isComplete else {
             return chooseByGrowth(among: entries.filter { responsiveLoops.contains($0.loop) }, used: used)
         }
-        // Some answers may date from the start of the round. So leave any growth since then to the next round.
+        // Some loops may have sent their estimates at the start of the round. So ignore any growth in memory use since
+        // then. The next round handles that growth.
         let chosen = EvictionOrder.choose(
             among: entries.map(\.candidate.memory), used: min(used, usedAtStart), limit: limit,
             isEmergency: isEmergency && used > MemoryEmergency(limit: limit).threshold)
         return chosen.map { entries[$0] }
     }
 
-    /// Chooses nothing until both the node and the connections in `entries` have grown by an eighth of the limit.
+    /// Chooses the connections to close by how much their memory use has grown during this round. Returns none until
+    /// the growth exceeds an eighth of the memory limit, both for the node and for `entries` as a whole.
     private func chooseByGrowth(among entries: [Entry], used: Int) -> [Entry] {
         guard hasGrown(to: used) else { return [] }
         let excess = used - usedAtStart - allowance

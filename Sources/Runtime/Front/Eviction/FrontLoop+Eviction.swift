@@ -27,8 +27,8 @@ struct EvictionCandidate: Sendable {
 extension FrontLoop {
     /// The approximate memory of an idle connection, in bytes.
     private static let idleBytes = 4_096
-    /// A connection whose input uses less memory than this is never closed for its input, even in a critical emergency.
-    /// The memory includes unused buffer space, and 48 KiB while a message is being decompressed.
+    /// The node never refuses a connection's input while that input uses fewer bytes than this, even if memory is
+    /// critically short. Unused buffer space counts too, and decompressing a message counts as 48 KiB.
     private static let smallInputBytes = 4_096
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
@@ -91,8 +91,9 @@ extension FrontLoop {
             if NIODeadline.now() >= end { break }
         }
         guard rest.isEmpty else { return pause.then { [rest] in self.evict(rest, then: done) } }
-        // Free the memory before answering, or the guard would close more connections than necessary. Do not pause: the
-        // guard ignores this loop until it answers, so the loop's clients could fill the memory during a pause.
+        // Free the memory before `done` reports back to the `MemoryGuard`. Otherwise, the guard would close more
+        // connections than necessary. Free it without pausing: the guard ignores this loop until `done` is called, so
+        // the loop's clients could fill the memory during a pause.
         freeClosedSessions()
         done()
     }
@@ -134,7 +135,7 @@ extension FrontLoop {
     ///   - byteCount: the memory that the connection's input uses, in bytes.
     ///   - unfinished: how many of these bytes belong to a message whose end has not arrived yet.
     func mustRefuseInput(holding byteCount: Int, unfinished: @autoclosure () -> Int) -> Bool {
-        // Count all the memory in use, not the bytes that arrived. One small read of compressed input can grow to a
+        // Check how much memory the input uses, not how many bytes arrived. One small read can decompress to a
         // megabyte.
         guard byteCount >= Self.smallInputBytes, isInEmergency(afterBuffering: byteCount),
             bufferGuard?.isCritical == true || unfinished() >= EvictionOrder.largeBytes
@@ -143,8 +144,8 @@ extension FrontLoop {
         return true
     }
 
-    /// Returns whether the broker may allocate `byteCount` bytes for subscriptions. It may not in a critical emergency
-    /// (see ``BufferGuard``).
+    /// Returns whether the broker may allocate `byteCount` bytes for subscriptions. The result is false only while the
+    /// node is critically short of memory (see ``BufferGuard``).
     func hasMemory(for byteCount: Int) -> Bool {
         guard isInEmergency(afterBuffering: byteCount), bufferGuard?.isCritical == true else { return true }
         warn(.memoryEmergency)
@@ -191,7 +192,8 @@ extension FrontLoop {
     private func evict(_ client: ClientConnection) {
         counters[.evicted] += 1
         client.discardPostponedWork()
-        // Free what we can now. If thousands of connections close at once, their sessions end only later.
+        // Free the buffered input now instead of when the session ends. If thousands of connections close at once,
+        // ending their sessions takes a while.
         client.discardUnfinishedInput()
         client.close(code: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
         closeSocket(of: client)

@@ -82,7 +82,7 @@ struct LoopSurvey {
                 answers[loop] = candidates
             case .evicted(let loop):
                 unanswered[loop] -= 1
-                // An estimate from before the eviction lists connections that are closed now.
+                // Discard the loop's last estimate, because it still lists the connections that were just closed.
                 answers[loop] = nil
                 releaseEnd = LinkClock.now() + Self.releaseTime
             case .stop: isStopped = true

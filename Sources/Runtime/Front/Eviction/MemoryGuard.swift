@@ -83,7 +83,7 @@ private struct MemoryWatch {
     private let setShortOfMemory: (Bool) -> Void
     private var loops: LoopSurvey
     private var emergency: MemoryEmergency
-    /// The round that still waits for the answer of an event loop.
+    /// The current round of choosing connections to close, if it is still waiting for an event loop's memory estimates.
     private var openRound: EvictionRound?
     private var nextWarning = MonotonicTime.zero
 
@@ -140,7 +140,8 @@ private struct MemoryWatch {
         if openRound == nil {
             loops.discardAnswers()
         } else if !round.hasGrown(to: used), !round.missingLoops.contains(where: loops.isIdle) {
-            // New estimates would change nothing, and would only slow down the loops that are not blocked.
+            // The loops that have not answered are still busy, and memory use has grown little. Keep waiting. Asking
+            // for new estimates would only slow down the other loops.
             return true
         }
         round.add(loops.estimate())

@@ -31,7 +31,8 @@ extension ClientConnection {
     func canExtendLastBuffer(by count: Int) -> Bool {
         guard stage == .open, let connection, backlog == nil, !isCongested, outbound.hasRoomInLastBuffer(for: count)
         else { return false }
-        // The frames in a shared batch are older, so they would have to be queued first.
+        // If the connection is waiting for a shared batch, a frame added to the last buffer would overtake the batch's
+        // older frames.
         return loop.batches[awaitedBy: connection] == nil
     }
 
@@ -45,7 +46,8 @@ extension ClientConnection {
         return size
     }
 
-    /// Writes one frame that consists of several buffers. Other connections get `sharedBytes` of its bytes too.
+    /// Writes one frame that consists of several buffers. `sharedBytes` says how many of the frame's bytes are shared
+    /// with other connections.
     func write(buffers: [WireBytes], sharedBytes: Int = 0) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)

@@ -9,8 +9,8 @@ final class DirectSender {
 
     /// The socket of each connection, by connection index.
     ///
-    /// Swift's exclusivity checks are off, because each write would need several. No access spans a call that can
-    /// reach the sender.
+    /// Swift's exclusivity checks are off, because each send would pay for several checks. This is safe because nothing
+    /// calls back into this object while the array is being accessed.
     @exclusivity(unchecked) private var descriptors: ContiguousArray<CInt> = []
     /// The io_uring that sends the same bytes to many sockets with one system call. Nil if io_uring is unavailable,
     /// disabled, or no faster than separate calls.

@@ -4,7 +4,8 @@ import DequeModule
 struct FlushQueue {
     /// Whether the next flush is already scheduled.
     private(set) var isScheduled = false
-    /// Holds each connection at most once. It keeps its capacity, as the loop's other tables of connections do.
+    /// Holds each connection at most once. Like the loop's other tables of connections, this queue never frees its
+    /// unused capacity.
     private var connections = Deque<ClientConnection>()
 
     mutating func append(_ connection: ClientConnection) { connections.append(connection) }

@@ -66,7 +66,7 @@ extension FrontLoop {
         // everything is sent. Otherwise, the ack could land in the middle of a partly sent frame.
         deferringEffects {
             while let list = batches.nextOpened() { sendBatch(of: list) }
-            // A flush can queue a connection again. That output waits for the next flush.
+            // Flushing can add a connection to `flushQueue` again. Leave such new entries for the next flush.
             for _ in 0..<flushQueue.count { flushQueue.removeFirst().flush() }
             endTurn()
         }

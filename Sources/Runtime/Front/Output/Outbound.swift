@@ -43,8 +43,8 @@ struct Outbound {
     /// Whether frames go directly to the socket at present.
     var isDirect: Bool { descriptor != nil && unfinishedWrites == 0 }
 
-    /// Whether the last buffer stays short with `count` more bytes, and no queued bytes are shared with other
-    /// connections.
+    /// Whether `count` bytes can be appended to the last buffer. The buffer must stay smaller than ``shortWrite``, and
+    /// the queue must hold no bytes that are shared with other connections.
     func hasRoomInLastBuffer(for count: Int) -> Bool {
         !queue.isEmpty && unsharedBytes == queuedBytes && queue[queue.count - 1].readableBytes + count < Self.shortWrite
     }

@@ -47,7 +47,8 @@ struct SharedBatches {
         spare.append(batch)
     }
 
-    /// Removes and returns the oldest subscriber list that got a new batch.
+    /// Dequeues the next subscriber list for which a batch was opened. Lists are returned in the order in which their
+    /// batches were opened.
     mutating func nextOpened() -> ListID? { opened.popFirst() }
 
     /// The subscriber list whose batch will be sent to `connection` at the next flush, if any.
@@ -76,7 +77,8 @@ final class SharedBatch {
 
     private(set) var frameCount = 0
     private(set) var byteCount = 0
-    /// The concatenated frames of the first encoding. Most lists use only one, and so need no array.
+    /// The concatenated frames of the first encoding. Usually all subscribers on a list use the same encoding, so the
+    /// array `others` need not be allocated.
     private var first: (form: WireForm.Index, bytes: WireBytes)?
     /// The concatenated frames for each other encoding; nil if no connection uses that encoding.
     private var others: [WireBytes?] = []

@@ -33,7 +33,7 @@ final class LoopPeerMessages {
         }
     }
 
-    /// Tells the shard that the control plane has handled its earlier messages.
+    /// Tells the shard that the messages it sent earlier have been handled by the control plane.
     func sendingConfirmed(on loop: FrontLoop) {
         // First tell the shard about any peer messages that could not be delivered; such notices may still be queued.
         // Otherwise the shard could tell a client that its message was sent, although the message was lost.
@@ -42,7 +42,7 @@ final class LoopPeerMessages {
         }
     }
 
-    /// Gives a message that could not be sent back to the shard.
+    /// Returns a message to the shard because it could not be sent.
     ///
     /// - Parameter node: the message's destination if ``OutgoingPayloads`` has refused the message; otherwise nil.
     func returnUndelivered(_ message: PeerMessage, refusedFor node: NodeID? = nil, on loop: FrontLoop) {
@@ -57,9 +57,9 @@ final class LoopPeerMessages {
     /// Passes a message to the shard, once the shard has the records that the message depends on.
     ///
     /// - Parameters:
-    ///   - hasOwnLimit: true if ``RequestBacklog`` has counted the message.
-    ///   - release: frees the message's room in ``RequestBacklog`` and ``PayloadBudget``. It is called when the message
-    ///     stops waiting, so these limits also cover the time in ``WaitingInputs``.
+    ///   - hasOwnLimit: true if the message already counts towards a limit of ``RequestBacklog``.
+    ///   - release: subtracts the message from ``RequestBacklog`` and ``PayloadBudget``. It is called only when the
+    ///     wait is over, so a message in ``WaitingInputs`` still counts towards both limits.
     func deliver(_ message: PeerMessage, hasOwnLimit: Bool = false, on loop: FrontLoop, release: @escaping () -> Void) {
         loop.deliverIfPolling()
         if case .webhooksDone(let fingerprints) = message {

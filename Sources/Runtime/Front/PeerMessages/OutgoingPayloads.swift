@@ -18,10 +18,11 @@ package struct OutgoingPayloads {
         let node: NodeID
         let isForSmallRequests: Bool
 
-        /// The lane's limit in bytes. For large messages, it exceeds the capacity of a node's send queue.
+        /// The lane's limit in bytes. The limit for large messages, 32 MiB, is more than a node's send queue can hold.
         var byteLimit: Int { isForSmallRequests ? 16 << 20 : 32 << 20 }
 
-        /// The lane is also full when all lanes together hold this many bytes. Small requests have a reserve of 16 MiB.
+        /// This lane also refuses messages once all lanes together hold this many bytes. The limit is 16 MiB higher for
+        /// small requests, so that other messages cannot crowd them out.
         var totalByteLimit: Int { isForSmallRequests ? 80 << 20 : 64 << 20 }
 
         init(for message: PeerMessage, to node: NodeID) {
@@ -56,17 +57,18 @@ package struct OutgoingPayloads {
     private var bytes: [Lane: Int] = [:]
     /// The sum of `bytes`.
     private var totalBytes = 0
-    /// The part of `bytes` that the pending confirmation covers; nil if no confirmation is pending.
+    /// The value of `bytes` when the loop asked the control plane to confirm that it has handled all messages so far.
+    /// Nil if no confirmation is pending.
     private var confirmingBytes: [Lane: Int]?
-    /// For each member, the number of refused messages that are not yet returned to its group.
+    /// For each group member, how many of its messages were refused and must still be returned to the group.
     private var refusedCounts: [Member: Int] = [:]
 
     package init() {}
 
-    /// Counts a message for another node. Returns false if there is no room, in which case it must not be sent.
-    /// The loop must then give the message back to the broker, and call ``noteReturn(of:refusedFor:)``.
+    /// Counts a message to another node towards the size limits. Returns false if there is no room. The loop must then
+    /// return the message to the broker instead of sending it, and call ``noteReturn(of:refusedFor:)``.
     ///
-    /// Only requests and messages for members of a group are counted, because their senders can try again.
+    /// The limits apply only to requests and to deliveries for group members, because their senders can try again.
     package mutating func admit(_ message: PeerMessage, to node: NodeID) -> Bool {
         switch message {
         case .request, .work, .consumer(.assigned):
@@ -85,7 +87,7 @@ package struct OutgoingPayloads {
         }
     }
 
-    /// Notes that the broker gets back a message that ``admit(_:to:)`` has refused.
+    /// Call this when you give a message back to the broker because ``admit(_:to:)`` refused it.
     package mutating func noteReturn(of message: PeerMessage, refusedFor node: NodeID) {
         guard let member = Member(receiving: message, on: node), let count = refusedCounts[member] else { return }
         refusedCounts[member] = count > 1 ? count - 1 : nil

@@ -28,7 +28,8 @@ package final class RequestBacklog: Sendable {
         let responder: String
     }
 
-    /// The highest limit for group messages. It is lower than the others, because each can take several KiB.
+    /// At most this many group messages may be queued, even if `limit` is higher. Group messages need a lower limit
+    /// than other messages, because each can take several KiB.
     private static let groupMessageLimit = 16_384
 
     private let limit: Int
@@ -36,14 +37,15 @@ package final class RequestBacklog: Sendable {
     private let groupMessageCount = Atomic(0)
     private let ackTimeoutCount = Atomic(0)
     private let otherCount = Atomic(0)
-    /// The answers for which an error is queued. The loop's own pending requests limit their number.
+    /// The answers that have lost a reply because the backlog was full. One error is queued for each such answer. The
+    /// set needs no size limit, because the number of the loop's pending requests is already limited.
     private let failedAnswers = Mutex<Set<Answer>>([])
 
     package init(limit: Int = 65_536) { self.limit = limit }
 
     /// The messages that share a limit.
     package enum Kind: Sendable {
-        /// A reply that is not the last part of its answer.
+        /// Any part of a multi-part answer except the last.
         case part
         /// A request, a cancellation, or the reply or error that ends an answer.
         case other

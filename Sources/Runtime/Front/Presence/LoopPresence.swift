@@ -18,7 +18,7 @@ final class LoopPresence {
         }
     }
 
-    /// Queues a list behind the events that arrived before it.
+    /// Queues a topic's member list behind the presence events that arrived before it.
     func listArrived(_ id: ReadID, of topic: TopicName, _ result: Result<PresenceList, Refusal>, on loop: FrontLoop) {
         inbox.append(.list(id, topic, result))
         processInbox(on: loop)
@@ -27,7 +27,8 @@ final class LoopPresence {
     /// Sends a notice later, so that the loop can pause between such notices. If the session ends first, the notice is
     /// dropped.
     func postpone(_ notice: Notice, for session: ConnectionID, on loop: FrontLoop) {
-        // A timer can cause notices too, so `processInbox` may not be running.
+        // Schedule `processInbox` to send the notice. If the notice came from a timer, `processInbox` may not be
+        // running at the moment.
         if inbox.postpone(notice, for: session) { loop.port.run { $0.presence.processInbox(on: $0) } }
     }
 

@@ -1,11 +1,12 @@
 import Model
 import Synchronization
 
-/// Measures the presence events that were sent to one event loop, and that the loop has not looked at yet.
+/// Tracks the total size of the presence events that are waiting for one event loop to pick them up.
 ///
-/// Only the loop can compact its events (``PresenceInbox``), so they pile up while it is blocked. They cannot be
-/// dropped, because the loop would then have wrong member lists. Instead, all loops of the node refuse joins and state
-/// changes while the backlog of any loop is full. Leaves are never refused, but each one needs an earlier join.
+/// Events pile up while the loop is blocked, because only the loop can compact them (``PresenceInbox``). Dropping
+/// events would leave the loop with wrong member lists. Instead, the whole node refuses joins and state changes while
+/// any loop's backlog is full. Clients may always leave a topic. Those events are bounded too, because a client can
+/// leave only once for each join.
 ///
 /// Typing events do not count, because ``TypingBudget`` limits them.
 final class PresenceBacklog: Sendable {

@@ -17,7 +17,7 @@ struct PresenceCompaction {
         let connection: String
     }
 
-    /// The positions of a member's events that a later event may still undo or replace.
+    /// The queue positions of a member's join event and latest update. A later event can still make them obsolete.
     private struct Pending {
         var join: Int?
         var update: Int?
@@ -42,9 +42,9 @@ struct PresenceCompaction {
         return event
     }
 
-    /// Cancels a user's arrival against that user's next departure. Pusher clients see users instead of connections.
-    /// The two events can belong to different connections, so both stay in the queue. Only their `isNewUser` and
-    /// `departedUser` are cleared.
+    /// If a user arrives and then departs, hides both changes from clients that see users instead of connections, such
+    /// as Pusher clients. The two events can belong to different connections, so both stay in the queue. Only their
+    /// `isNewUser` and `departedUser` are cleared.
     private mutating func cancelUserChanges() {
         var arrivals: [TopicName: [String: Int]] = [:]
         for position in items.indices {
@@ -61,7 +61,8 @@ struct PresenceCompaction {
         }
     }
 
-    /// Cancels a member's join against its leave, and removes each update that the member's next event replaces.
+    /// If a member joins and then leaves, removes both events. Also removes an update if a later event of the same
+    /// member makes it obsolete.
     private mutating func cancelMemberChanges() {
         var members: [TopicName: [Member: Pending]] = [:]
         for position in items.indices {
@@ -71,7 +72,8 @@ struct PresenceCompaction {
             let member = Member(node: change.nodeID, connection: change.key.connection)
             let pending = members[topic]?.removeValue(forKey: member)
             if let update = pending?.update { items[update] = nil }
-            // An event that still adds or removes a user must stay. So must the join before it.
+            // Keep an event that reports a user's arrival or departure (unless `cancelUserChanges` has cleared that
+            // report). Also keep the same member's earlier join event.
             guard !change.isNewUser, change.departedUser == nil else { continue }
             switch change.what {
             case .joined: members[topic, default: [:]][member] = Pending(join: position)
@@ -86,8 +88,9 @@ struct PresenceCompaction {
         }
     }
 
-    /// Subtracts the removed members from the member counts in the remaining events. The counts must match the events
-    /// that clients get, because a count decides whether clients get the event or only the number of members.
+    /// Corrects the member count in each remaining event, by subtracting the members whose events were removed. The
+    /// count matters because it decides what clients receive: the event itself in a small topic, but only the number of
+    /// members in a large one.
     private mutating func correctMemberCounts() {
         var hidden: [TopicName: Int] = [:]
         for position in items.indices {
@@ -101,8 +104,9 @@ struct PresenceCompaction {
         }
     }
 
-    /// Keeps only the newest subscriber count of each topic, at the position of the oldest count. It then still comes
-    /// before the joins of these subscribers. If a topic's count starts and ends at 0, all its counts are removed.
+    /// Keeps only the newest subscriber count of each topic. That count takes the oldest count's place in the queue, so
+    /// that it still precedes the subscribers' join events. If a topic's count starts and ends at 0, all its counts are
+    /// removed.
     private mutating func mergeSubscriberCounts(applied: [TopicName: Int]) {
         var oldest: [TopicName: Int] = [:]
         for position in items.indices {

@@ -39,8 +39,9 @@ package struct PresenceInbox {
 
     package init() {}
 
-    /// Whether the loop may look up more member lists. A queued list uses memory, and prevents the events around it
-    /// from cancelling each other. So a full queue accepts no new list until it has sent all its lists.
+    /// Whether the loop may look up more member lists. If the queue is full, the loop must first send all lists that
+    /// are already queued. Lists are limited because they use memory, and because a join and a leave cannot cancel each
+    /// other while a list is queued between them.
     package var hasRoomForLists: Bool { listCount == 0 || items.count + listedMembers < Self.limit }
 
     package mutating func append(_ item: Item) {
@@ -85,8 +86,8 @@ package struct PresenceInbox {
         if case .success(let list) = result { listedMembers += times * list.members.count }
     }
 
-    /// Removes the events that later events undo or replace. It does so only when the queue is long and has doubled, so
-    /// the average work for each event is constant.
+    /// Removes the events that later events undo or replace. Does nothing until the queue is long and has doubled in
+    /// length since the last compaction. This keeps the average work per event constant.
     ///
     /// - Parameter subscribers: the nonzero subscriber counts that the loop has already applied.
     package mutating func compactIfLong(subscribers: [TopicName: Int]) {
@@ -98,9 +99,9 @@ package struct PresenceInbox {
     /// Adds to the number of notices that were sent since the last pause. Returns true when that number first reaches
     /// the batch size. The caller must then pause, so that the event loop can check its sockets.
     ///
-    /// - Parameter time: how long the loop took to find the receivers and to encode their notices. If the number of
-    ///   microseconds exceeds `notices`, it counts instead, because even a few notices can take much work. For example,
-    ///   an event can have thousands of watchers who may not read it.
+    /// - Parameter time: how long the loop took to find the receivers and to encode their notices. The count grows by
+    ///   `notices` or by `time` in microseconds, whichever is larger. Time matters because even a few notices can take
+    ///   a lot of work. For example, the loop may check thousands of watchers who are not allowed to read the event.
     package mutating func count(notices: Int, sentIn time: Duration) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += max(notices, Int(min(time, .seconds(1)) / Duration.microseconds(1)))

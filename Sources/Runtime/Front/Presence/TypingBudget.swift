@@ -1,12 +1,12 @@
 import Model
 import Synchronization
 
-/// Limits the memory of the typing events that wait for one event loop. Clients on other loops and nodes can cause
-/// these events faster than the loop can send them.
+/// Limits the memory used by the typing events that are queued for one event loop. Clients on other loops and nodes can
+/// cause these events faster than the loop can send them.
 ///
-/// When the budget is used up, both the start and the stop of each new typing indicator are dropped. But if a start was
-/// admitted, its stop is always admitted too. Otherwise, clients would show the indicator forever. These stops can
-/// exceed the budget, but only by one event for each active indicator.
+/// When the budget is used up, new "started typing" events are dropped, and so are their "stopped typing" events. But
+/// if a "started" event was queued, its "stopped" event is always queued too. Otherwise, clients would show the typing
+/// indicator forever. The queue can therefore exceed the budget by one event for each active indicator.
 package final class TypingBudget: Sendable {
     private let limit: Int
     private let state = Mutex(State())
@@ -18,7 +18,7 @@ package final class TypingBudget: Sendable {
 
     private struct State {
         var waitingBytes = 0
-        /// The indicators that are still on, and whose start was dropped.
+        /// The active typing indicators whose start event was dropped. Their later events are dropped too.
         var skipped: Set<Indicator> = []
 
         mutating func admit(_ event: PresenceEvent, limit: Int) -> Bool {

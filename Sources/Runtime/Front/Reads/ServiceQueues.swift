@@ -165,7 +165,8 @@ private struct ServiceQueue {
         job.start()
     }
 
-    /// Removes the job whose turn it is. Its session and its connection go to the end of their lines.
+    /// Removes and returns the next job. The job's session and connection each move to the end of the round-robin
+    /// order.
     private mutating func removeNext() -> Job? {
         guard let root = turns.first(where: { _ in true }),
             let session = sessionTurns[root]?.first(where: { _ in true }),

@@ -17,7 +17,8 @@ package struct SharedReads {
     ///
     /// - Returns: true if an equal read is in progress. Then do not send this one.
     package mutating func join(_ id: ReadID, _ read: TopicRead) -> Bool {
-        // Only a `.following` read says how recent its result must be. Other reads could get an outdated result.
+        // Share only `.following` reads, because they specify which records the result must include. Any other read
+        // could get outdated data from a read that started earlier.
         guard case .following = read.mode else { return false }
         guard let running = newest[read.topic], running.read == read else {
             newest[read.topic] = (id, read)

@@ -107,7 +107,8 @@ final class TLSThrottle: ChannelDuplexHandler {
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         let bytes = unwrapInboundIn(data)
-        // Check the memory here, because the later handlers never see a handshake or an unfinished TLS record.
+        // Close the connection if the node has no memory for its input. This check belongs here, because later handlers
+        // in the pipeline never see the bytes of a handshake or of an unfinished TLS record.
         let inputBytes = bytes.readableBytes + (sniffer == nil ? 0 : Self.handshakeBytes)
         front.confined?.checkMemory(afterReadingFrom: context.channel, holding: inputBytes, unfinished: 0)
         guard isOpen else { return }

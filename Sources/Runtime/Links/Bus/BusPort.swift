@@ -169,8 +169,8 @@ final class BusPort {
         if let stranger = nextToEvict(among: connections) { evict(stranger) }
     }
 
-    /// Closes unauthenticated connections while they buffer too many bytes. A frame can only be authenticated when it
-    /// is complete, so anybody can make the port buffer one.
+    /// Closes unauthenticated connections until their buffers fit within the total limit. The port must buffer a whole
+    /// frame before it can authenticate the sender, so without a limit anybody could fill the memory.
     ///
     /// Connections that buffer nothing stay open. Closing them would free no memory, and one of them may be a peer that
     /// is about to send its handshake.

@@ -145,8 +145,9 @@ final class QueryPlan {
         return columns
     }
 
-    /// Reserves the top-level field names of each column that holds a whole message. The names count towards the
-    /// query's memory limit.
+    /// Decides which column owns each top-level field name when a result row merges several whole messages, as in
+    /// `SELECT *` over a join. The first column that has a name keeps it. The stored names count towards the query's
+    /// memory limit.
     private static func reserveNames(
         for columns: [QueryColumn], _ origins: [(table: Int, column: Int)?], _ tables: [TopicTable]
     ) throws(QueryStop) -> ReservedNames {
