@@ -376,7 +376,7 @@ struct GroupTests {
         let bench = bench { $0.groups.waiting = 8 }
         bench.create("work")
         let member = join(bench, 0, acknowledges: true)
-        bench.ledger.creationTrouble = .unavailable("no memory")
+        bench.ledger.creationRefusal = .unavailable("no memory")
         for number in 1...8 {
             bench.publish("work", "\(number)")
             bench.deliver()
@@ -387,7 +387,7 @@ struct GroupTests {
         bench.publish("work", "9")
         bench.deliver()
         #expect(given(bench, other) == ["work work A:9 9 of other attempt 1"] && given(bench, member).isEmpty)
-        bench.ledger.creationTrouble = nil
+        bench.ledger.creationRefusal = nil
         for _ in 0..<3 { bench.wait(ShardSettings().groups.retryDelay) }
         let letters = bench.ledger.records.compactMap(\.record.message).filter { $0.topic == topic("$dead/work") }
         #expect(letters.count == 8 && given(bench, member) == ["work work A:9 9 of g attempt 1"])

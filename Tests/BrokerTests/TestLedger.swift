@@ -13,7 +13,7 @@ final class TestLedger: Ledger {
     var appended: UInt64 = 0
     private(set) var expired: Set<UInt64> = []
     /// Why topics cannot be created; nil if they can.
-    var creationTrouble: Refusal?
+    var creationRefusal: Refusal?
     /// The topics that refuse new messages.
     var fullTopics: Set<TopicName> = []
     var memberCount = 1
@@ -110,7 +110,7 @@ final class TestLedger: Ledger {
     }
 
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
-        if let creationTrouble { return .failure(creationTrouble) }
+        if let creationRefusal { return .failure(creationRefusal) }
         if registry.topic(topic.name) != nil { return .failure(.topicExists(topic.name)) }
         if let source = topic.source, registry.topic(source.name)?.generation != source.generation {
             return .failure(.topicUnknown(topic.name))

@@ -75,18 +75,18 @@ struct TopicRuleTests {
     }
 
     @Test("says why a topic cannot be created by its first use")
-    func trouble() {
+    func refusedCreation() {
         let bench = bench { $0.isCreatedOnUse = true }
         let ann = bench.open(0)
         _ = bench.lines(ann)
-        bench.ledger.creationTrouble = .unavailable("the disk is full")
+        bench.ledger.creationRefusal = .unavailable("the disk is full")
         bench.send(say("rooms/1"), from: ann)
         bench.send(.follow("rooms/1"), from: ann)
         #expect(
             bench.lines(ann) == [
                 "refused INTERNAL_ERROR: the disk is full", "refused INTERNAL_ERROR: the disk is full",
             ])
-        bench.ledger.creationTrouble = nil
+        bench.ledger.creationRefusal = nil
         bench.send(say("rooms/1"), from: ann)
         #expect(bench.lines(ann) == ["published rooms/1 A:1 accepted"])
     }

@@ -84,7 +84,7 @@ final class DeadLetterWriter {
         var writer = JSONWriter(reservingCapacity: message.payload.count + 320)
         writer.beginObject()
         writer.key("reason")
-        writer.string("delivered \(work.attempts) times; on the last attempt, \(work.trouble)")
+        writer.string("delivered \(work.attempts) times; on the last attempt, \(work.lastFailure)")
         writer.key("attempts")
         writer.integer(Int64(work.attempts))
         for (name, value): (StaticString, String) in [

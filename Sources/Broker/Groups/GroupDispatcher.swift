@@ -57,7 +57,7 @@ package struct GroupDispatcher {
         /// How many times the message was dispatched.
         var attempts = 0
         /// Why the last attempt failed; empty if no attempt has failed.
-        var trouble = ""
+        var lastFailure = ""
         /// Whether another node took over the partition while this message was in flight. If so, that node handles any
         /// retry.
         var isHandedOver = false

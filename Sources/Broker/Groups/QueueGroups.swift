@@ -487,7 +487,7 @@ package struct QueueGroups {
     /// Retries a message that its member did not acknowledge. After the last attempt the message becomes a dead letter.
     /// A group without acknowledgements never retries.
     private mutating func redeliver(
-        _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
+        _ work: GroupDispatcher.Work, of key: GroupKey, because reason: String, _ turn: inout Turn
     ) {
         // Skip the retry if the message has already been acknowledged or abandoned. For example, while this node was
         // cut off from the cluster, another node may have dispatched the message and received the acknowledgement.
@@ -495,7 +495,7 @@ package struct QueueGroups {
             return noteProgress(of: key, &turn)
         }
         var work = work
-        work.trouble = trouble
+        work.lastFailure = reason
         if work.attempts < settings.groups.attempts {
             dispatchers[existing: key].putBack(work)
         } else if work.item == nil {

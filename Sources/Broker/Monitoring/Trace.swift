@@ -21,7 +21,7 @@ struct Trace {
     /// For each queried node: how many event loops it has, and which of them have answered.
     var answers: [NodeID: (loops: Int, answered: Set<Int>)] = [:]
     /// The cluster members as last reported to the operator.
-    var members: [NodeID: (name: String, trouble: String?, lag: UInt64)] = [:]
+    var members: [NodeID: (name: String, problem: String?, lag: UInt64)] = [:]
     /// Whether the trace has finished waiting for the nodes' first reports. This happens when all nodes have reported,
     /// or at the time `answersDue`.
     var isReady = false

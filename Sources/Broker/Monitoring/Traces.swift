@@ -100,14 +100,14 @@ package struct Traces {
             trace.members[own] = (report.cluster.node, nil, 0)
             for member in report.cluster.members where member.state != "left" {
                 guard let id = NodeID(member.id), id != own else { continue }
-                let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
-                trace.members[id] = (member.name, trouble, member.lag ?? 0)
+                let (problem, before) = (member.problem, trace.members[id]?.problem)
+                trace.members[id] = (member.name, problem, member.lag ?? 0)
                 // If the trace follows a user, wait for the live nodes to answer before reporting a failed node. The
                 // user may turn out to be connected to a live node.
-                if trouble != before, trace.isReady || trace.command.subject.user == nil {
+                if problem != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, loop, at: turn.now)])
                 }
-                if trouble == nil {
+                if problem == nil {
                     reached.append(id)
                 } else {
                     trace.answers[id] = nil
@@ -130,8 +130,8 @@ package struct Traces {
 
     /// Reports that a node is unreachable (and since when), or that it is reachable again.
     private func nodeEvent(_ id: NodeID, _ trace: Trace, _ loop: LoopView, at now: Now) -> TraceEvent {
-        let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
-        guard let trouble else {
+        let (name, problem, _) = trace.members[id] ?? (id.description, nil, 0)
+        guard let problem else {
             var event = TraceEvent(.node, at: now.wall, node: name)
             event.reason = "can be reached again"
             return event
@@ -140,19 +140,19 @@ package struct Traces {
         let consequence =
             trace.command.subject.user != nil && trace.hasFoundUser
             ? "the user is connected to another node" : "its subscribers get no messages from this node"
-        event.reason = "\(trouble): \(consequence)"
+        event.reason = "\(problem): \(consequence)"
         return event
     }
 
     /// Called when the node `id` can no longer be reached. Returns one trace event for each subscriber on that node.
     private func cutOff(_ id: NodeID, _ trace: inout Trace, _ loop: LoopView, at now: Now) -> [TraceEvent] {
-        let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
+        let (name, problem, _) = trace.members[id] ?? (id.description, nil, 0)
         return trace.removeClients(of: id).map { client in
             var event = TraceEvent(
                 .subscriber, at: loop.peers.lostSince[id] ?? now.wall, node: name,
                 topic: trace.command.subject.topic?.exact)
             (event.client, event.outcome) = (client, .unreachable)
-            event.reason = "its node \(trouble ?? "cannot be reached")"
+            event.reason = "its node \(problem ?? "cannot be reached")"
             return event
         }
     }
@@ -206,7 +206,7 @@ package struct Traces {
             else { return }
             // A node that is down or unreachable cannot get the message. Report at once that the message is missing on
             // that node.
-            for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
+            for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.problem != nil {
                 trace.excuse(id, from: message)
                 trace.append([missing(message, topic, at: member, now)])
             }
@@ -223,14 +223,14 @@ package struct Traces {
             return true
         }
         // Several nodes may report which users the unreachable node had. Show only the first report.
-        return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
+        return trace.members[node]?.problem == nil || !trace.describedNodes.insert(node).inserted
     }
 
     private func missing(
-        _ message: Stamp, _ topic: TopicName, at member: (name: String, trouble: String?, lag: UInt64), _ now: Now
+        _ message: Stamp, _ topic: TopicName, at member: (name: String, problem: String?, lag: UInt64), _ now: Now
     ) -> TraceEvent {
         var event = TraceEvent(.missing, at: now.wall, node: member.name, topic: topic, message: message)
-        event.reason = member.trouble ?? "has not received it yet, and is \(member.lag) records behind this node"
+        event.reason = member.problem ?? "has not received it yet, and is \(member.lag) records behind this node"
         return event
     }
 
@@ -256,7 +256,7 @@ package struct Traces {
             }
         }
         if trace.command.subject.user != nil {
-            for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
+            for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.problem != nil {
                 trace.append([nodeEvent(id, trace, loop, at: turn.now)])
             }
             if !trace.hasFoundUser { trace.append([absence(trace, loop, at: turn.now)]) }
@@ -275,16 +275,16 @@ package struct Traces {
         event.outcome = .absent
         event.reason = "the user is not connected to any node that has answered"
         for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) {
-            guard let trouble = member.trouble else { continue }
+            guard let problem = member.problem else { continue }
             switch trace.formerNodes[id] {
             case true?:
                 event.node = member.name
                 event.outcome = .unreachable
                 event.time = loop.peers.lostSince[id] ?? now.wall
-                event.reason += "; it was connected to \(member.name), which \(trouble)"
-            case false?: event.reason += "; it was not connected to \(member.name), which \(trouble)"
+                event.reason += "; it was connected to \(member.name), which \(problem)"
+            case false?: event.reason += "; it was not connected to \(member.name), which \(problem)"
             case nil:
-                event.reason += "; it is unknown whether it was connected to \(member.name), which \(trouble)"
+                event.reason += "; it is unknown whether it was connected to \(member.name), which \(problem)"
             }
         }
         if let absentee = trace.command.absentee, let name = subject.topic?.exact,
@@ -318,7 +318,7 @@ package struct Traces {
 
 extension ClusterSummary.Member {
     /// Why the cluster member is not receiving messages from this node; nil if there is no problem.
-    fileprivate var trouble: String? {
+    fileprivate var problem: String? {
         switch state {
         case "dead": "is dead"
         case "away": "was stopped"

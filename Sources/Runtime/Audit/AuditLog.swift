@@ -69,7 +69,7 @@ package final class AuditLog: Sendable {
     }
 
     private func write(_ entry: AuditEntry, _ text: [UInt8], at now: WallTime) {
-        if let trouble = ledger.trouble { return report(entry, trouble) }
+        if let reason = ledger.unavailableReason { return report(entry, reason) }
         let draft = Draft(
             topic: .audit, event: entry.action.kind.rawValue, key: nil, publisher: Self.publisher, source: "",
             messageID: nil, timeToLive: nil, payload: text, isAwaited: false)

@@ -17,7 +17,7 @@ extension Engine {
         guard others.contains(where: { $0.state == "alive" && $0.isConnected }) else {
             return .memberNeeded("no other member is alive and connected: no other node can take over its data")
         }
-        if let trouble = ledger.trouble { return .unavailable(trouble) }
+        if let reason = ledger.unavailableReason { return .unavailable(reason) }
         return await refusalOfOldVersions()
     }
 

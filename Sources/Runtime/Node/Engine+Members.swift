@@ -17,7 +17,7 @@ extension Engine {
         guard target.state != "left" else { return .success(removed(target)) }
         if let refusal = refusalToForget(target, in: status, isForced: isForced) { return .failure(refusal) }
         if let refusal = await refusalOfOldVersions() { return .failure(refusal) }
-        if let trouble = ledger.trouble { return .failure(.unavailable(trouble)) }
+        if let reason = ledger.unavailableReason { return .failure(.unavailable(reason)) }
         logger.notice(
             "an operator is removing a member",
             metadata: ["node": "\(target.id)", "name": "\(target.name)", "user": "\(user)"])

@@ -14,7 +14,7 @@ extension Engine {
         if let refusal = await refusalOfOldVersions(WireVersions.purges, "names of deleted topics can be forgotten") {
             return .failure(refusal)
         }
-        if let trouble = ledger.trouble { return .failure(.unavailable(trouble)) }
+        if let reason = ledger.unavailableReason { return .failure(.unavailable(reason)) }
         logger.notice("the cluster forgets the names of deleted topics", metadata: ["user": "\(user)"])
         let now = settings.clock().wall
         let sequence: UInt64 = ledger.sequence(from: nil) { sequencer, batch in
@@ -32,7 +32,7 @@ extension Engine {
     /// not wait for all members to be alive.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
-        guard isDue, ledger.trouble == nil else { return }
+        guard isDue, ledger.unavailableReason == nil else { return }
         let known = ledger.read { Set($0.registry.members.keys) }
         let canRead: Set<NodeID>
         do {

@@ -34,7 +34,7 @@ extension Engine {
     /// - Parameter id: the schedule to replace. Its removal is written in the same batch as `change`, so other nodes
     ///   see both at about the same time.
     private func write(_ change: ScheduleChange, replacing id: String? = nil) async -> Result<Void, Refusal> {
-        if let trouble = ledger.trouble { return .failure(.unavailable(trouble)) }
+        if let reason = ledger.unavailableReason { return .failure(.unavailable(reason)) }
         let now = settings.clock().wall
         let outcome: Result<UInt64, Refusal> = ledger.sequence(from: nil) { sequencer, batch in
             if let refusal = Self.refusal(of: change, replacing: id, sequencer.registry) { return .failure(refusal) }

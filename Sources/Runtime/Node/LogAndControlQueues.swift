@@ -34,7 +34,7 @@ final class LogAndControlQueues: RecordQueues {
 
     private var readers: Readers? { storedReaders.load(ordering: .acquiring)?.takeUnretainedValue() }
 
-    var trouble: String? {
+    var unavailableReason: String? {
         guard let readers else { return nil }
         if !readers.log.hasRoom { return "too many messages wait for this node's disk: try again soon" }
         if !readers.control.hasRoom { return "too many messages wait to be replicated by this node: try again soon" }

@@ -42,22 +42,22 @@ final class LogMonitor: LogObserver {
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])
-            ledger.setTrouble("this node's disk cannot be written: \(error)", takesDeletions: error == .full)
+            ledger.setDiskProblem("this node's disk cannot be written: \(error)", allowsDeletions: error == .full)
             control?.post(.accepting(false))
         case .slow(let limit):
             let seconds = limit.components.seconds
             logger.error("the disk is slow: publishes are refused", metadata: ["sync-seconds": "\(seconds)"])
-            ledger.setTrouble("this node's disk is slow: a sync has taken more than \(seconds) s")
+            ledger.setDiskProblem("this node's disk is slow: a sync has taken more than \(seconds) s")
             control?.post(.accepting(false))
         case .recovered:
             logger.notice("the disk can be written again: publishes are accepted")
-            ledger.setTrouble(nil)
+            ledger.setDiskProblem(nil)
             control?.post(.accepting(true))
         case .failed(let error):
             logger.critical(
                 "the disk failed to sync: publishes are refused until the node restarts",
                 metadata: ["error": "\(error)"])
-            ledger.setTrouble(
+            ledger.setDiskProblem(
                 "this node's disk failed to sync, and it refuses messages until it is restarted: \(error)")
             control?.post(.accepting(false))
         case .compacted(let done):

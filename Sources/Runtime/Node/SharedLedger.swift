@@ -7,7 +7,7 @@ import Synchronization
 /// The input queues of the log thread and the control plane. Every new record goes to both.
 package protocol RecordQueues: Sendable {
     /// Why writes must be refused because a queue is full; nil if all queues have room.
-    var trouble: String? { get }
+    var unavailableReason: String? { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
     /// Wakes the log thread and the control plane if queued batches are waiting for them. Call this without holding the
@@ -46,10 +46,10 @@ package final class SharedLedger: Sendable {
         var sequencer: Sequencer
         var mailboxes: LoopMailboxes
         /// Why the disk does not accept records at present; nil while it accepts them.
-        var trouble: String?
-        /// Whether clients can still delete topics while `trouble` is set. This is allowed when the disk is full,
+        var diskProblem: String?
+        /// Whether clients can still delete topics while `diskProblem` is set. This is allowed when the disk is full,
         /// because deleting topics frees space.
-        var takesDeletions = false
+        var allowsDeletions = false
         /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster.
         var closed: String?
     }
@@ -60,7 +60,7 @@ package final class SharedLedger: Sendable {
     ) {
         origin = sequencer.origin
         restart = sequencer.sequence
-        state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops), trouble: nil))
+        state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops)))
         self.clock = clock
         self.queues = queues
         wakes = Mutex([:])
@@ -74,13 +74,13 @@ package final class SharedLedger: Sendable {
     /// Makes this node refuse new records because its disk has a problem.
     ///
     /// - Parameters:
-    ///   - trouble: a description of the problem; nil when the problem is over.
-    ///   - takesDeletions: if true, clients can still delete topics and change retention settings. Pass true if the
+    ///   - problem: a description of the problem; nil when the problem is over.
+    ///   - allowsDeletions: if true, clients can still delete topics and change retention settings. Pass true if the
     ///     only problem is a full disk.
-    package func setTrouble(_ trouble: String?, takesDeletions: Bool = false) {
+    package func setDiskProblem(_ problem: String?, allowsDeletions: Bool = false) {
         state.withLock {
-            $0.trouble = trouble
-            $0.takesDeletions = takesDeletions
+            $0.diskProblem = problem
+            $0.allowsDeletions = allowsDeletions
         }
     }
 
@@ -129,19 +129,19 @@ package final class SharedLedger: Sendable {
     }
 
     /// Why the node refuses publishes at present; nil if it accepts them.
-    package var trouble: String? {
-        let trouble = state.withLock { state in
-            state.closed ?? state.trouble
+    package var unavailableReason: String? {
+        let reason = state.withLock { state in
+            state.closed ?? state.diskProblem
                 ?? (state.mailboxes.isFull
                     ? "too many messages wait to be delivered on this node: try again soon" : nil)
         }
-        return trouble ?? queues.trouble
+        return reason ?? queues.unavailableReason
     }
 
     /// Why the node cannot delete topics at present; nil if it can. Deletions can be possible even while publishes are
     /// refused.
-    package var deletionTrouble: String? {
-        state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
+    package var deletionUnavailableReason: String? {
+        state.withLock { $0.closed == nil && $0.allowsDeletions } ? nil : unavailableReason
     }
 
     /// Returns an event loop's initial state. In the same atomic step, discards the records that are queued for the
@@ -241,7 +241,7 @@ package final class LoopLedger: Ledger, Sendable {
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
 
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
-        if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
+        if let reason = shared.unavailableReason { return drafts.map { _ in .failure(.unavailable(reason)) } }
         let now = shared.now
         let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
         // If no publisher is waiting for a disk sync, deliver the messages before waking the log thread. Otherwise the
@@ -261,7 +261,7 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
-        if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
+        if let reason = shared.unavailableReason { return .failure(.unavailable(reason)) }
         // Require Unicode normal form C. The node treats two Unicode forms of the same text as one name, but clients
         // compare code points and would see two different names.
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
@@ -278,7 +278,7 @@ package final class LoopLedger: Ledger, Sendable {
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
         isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
-        if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
+        if let reason = shared.deletionUnavailableReason { return .failure(.unavailable(reason)) }
         return write(name) { sequencer, now, batch in
             sequencer.change(
                 name, retention: retention, permission: permission, authorizedBy: known,
@@ -288,14 +288,14 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {
-        if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
+        if let reason = shared.deletionUnavailableReason { return .failure(.unavailable(reason)) }
         return write(name) { sequencer, now, batch in
             sequencer.destroy(name, authorizedBy: known, at: now, into: &batch)
         }
     }
 
     package func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal> {
-        if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
+        if let reason = shared.deletionUnavailableReason { return .failure(.unavailable(reason)) }
         return write(known.name) { sequencer, now, batch in sequencer.replace(known, at: now, into: &batch) }
     }
 

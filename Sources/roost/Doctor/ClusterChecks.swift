@@ -189,8 +189,8 @@ struct ClusterChecks: Sendable {
             }
             return findings
         }
-        let troubles = findings.filter { $0.result != .ok }
-        return troubles.isEmpty ? [.ok("disks", "all nodes have free space")] : troubles
+        let problems = findings.filter { $0.result != .ok }
+        return problems.isEmpty ? [.ok("disks", "all nodes have free space")] : problems
     }
 
     /// The members whose metrics are known.

@@ -174,7 +174,7 @@ final class Feed {
     private func publish(_ rows: [FedRow]) async throws(CommandFailure) -> Int {
         var fit: [FedRow] = []
         for row in rows {
-            let trouble =
+            let problem =
                 row.key.isEmpty
                 ? "its key is empty"
                 : row.key.utf8.count > 255
@@ -182,8 +182,8 @@ final class Feed {
                     : row.value?.count ?? 0 > FeedPublisher.rowLimit
                         ? "it has \(row.value?.count ?? 0) bytes as JSON; the maximum is \(FeedPublisher.rowLimit)"
                         : nil
-            if let trouble {
-                writeError("roost: skipped a row of \(row.topic): \(trouble) (\(row.key.prefix(64)))")
+            if let problem {
+                writeError("roost: skipped a row of \(row.topic): \(problem) (\(row.key.prefix(64)))")
             } else {
                 fit.append(row)
             }

@@ -71,12 +71,12 @@ struct FeedCommand: AsyncParsableCommand {
         }
 
         private func follow(_ feed: Feed) async throws {
-            var (isBehind, isTroubled) = (true, false)
+            var (isBehind, isRetrying) = (true, false)
             while true {
                 do throws(CommandFailure) {
                     let count = try await feed.publishChanges()
-                    if isTroubled { writeError("roost: connected again") }
-                    isTroubled = false
+                    if isRetrying { writeError("roost: connected again") }
+                    isRetrying = false
                     if count > 0 { writeLine("published \(count)") }
                     if count == 0, isBehind {
                         isBehind = false
@@ -89,8 +89,8 @@ struct FeedCommand: AsyncParsableCommand {
                 } catch {
                     // Retry if no node can be reached. All other errors require operator action.
                     guard case .unreachable(let reason) = error, !once else { throw error }
-                    if !isTroubled { writeError("roost: \(reason); trying again") }
-                    isTroubled = true
+                    if !isRetrying { writeError("roost: \(reason); trying again") }
+                    isRetrying = true
                 }
                 try await Task.sleep(for: .milliseconds(interval))
             }

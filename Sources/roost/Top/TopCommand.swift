@@ -67,9 +67,9 @@ struct TopCommand: AsyncParsableCommand {
             while !Task.isCancelled {
                 try? await Task.sleep(for: Self.interval)
                 do {
-                    latest.set(try await watch.update(), trouble: nil)
+                    latest.set(try await watch.update(), problem: nil)
                 } catch {
-                    latest.set(nil, trouble: (error as? CommandFailure)?.sentence ?? "\(error)")
+                    latest.set(nil, problem: (error as? CommandFailure)?.sentence ?? "\(error)")
                 }
             }
         }
@@ -79,11 +79,11 @@ struct TopCommand: AsyncParsableCommand {
             let key = screen.key()
             if key == "q" { break }
             if key == "s" { (order, shown) = (order.next, -1) }
-            let (activity, trouble, count) = latest.get()
+            let (activity, problem, count) = latest.get()
             if count != shown {
                 shown = count
                 let title = "\(activity.cluster)   sorted by \(order.rawValue)   s: sort   q: quit"
-                let heading = trouble.map { "no current figures: \($0)" } ?? title
+                let heading = problem.map { "no current figures: \($0)" } ?? title
                 screen.show([heading, ""] + activity.lines(by: order, atMost: 10))
             }
             try? await Task.sleep(for: .milliseconds(50))
@@ -95,13 +95,13 @@ struct TopCommand: AsyncParsableCommand {
 
 /// The latest activity, and the error if the last update failed.
 private final class Latest: Sendable {
-    private let state: Mutex<(activity: ClusterActivity, trouble: String?, count: Int)>
+    private let state: Mutex<(activity: ClusterActivity, problem: String?, count: Int)>
 
     init(_ activity: ClusterActivity) { state = Mutex((activity, nil, 0)) }
 
-    func set(_ activity: ClusterActivity?, trouble: String?) {
-        state.withLock { $0 = (activity ?? $0.activity, trouble, $0.count + 1) }
+    func set(_ activity: ClusterActivity?, problem: String?) {
+        state.withLock { $0 = (activity ?? $0.activity, problem, $0.count + 1) }
     }
 
-    func get() -> (activity: ClusterActivity, trouble: String?, count: Int) { state.withLock { $0 } }
+    func get() -> (activity: ClusterActivity, problem: String?, count: Int) { state.withLock { $0 } }
 }

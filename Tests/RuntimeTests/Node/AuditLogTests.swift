@@ -47,7 +47,7 @@ struct AuditLogTests {
 /// Keeps all records that are sequenced.
 private final class Records: RecordQueues {
     private let records = Mutex<[Record]>([])
-    let trouble: String? = nil
+    let unavailableReason: String? = nil
 
     var all: [Record] { records.withLock { $0 } }
 

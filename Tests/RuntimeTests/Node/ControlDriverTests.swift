@@ -105,7 +105,7 @@ private final class RecordingHost: ControlPlaneHost {
 }
 
 private struct UnreadQueues: RecordQueues {
-    let trouble: String? = nil
+    let unavailableReason: String? = nil
 
     func enqueue(_ batch: [Sequenced]) {}
 

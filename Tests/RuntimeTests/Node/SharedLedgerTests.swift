@@ -78,7 +78,7 @@ struct SharedLedgerTests {
             name: try TopicName("news"), kind: .stream, durability: .disk, owner: "", groups: [],
             settings: TopicSettings())
         let topic = try ledger.createTopic(creation).get().definition
-        shared.setTrouble("the disk cannot be written", takesDeletions: isFull)
+        shared.setDiskProblem("the disk cannot be written", allowsDeletions: isFull)
         let successor = try? ledger.replaceTopic(topic).get().definition
         #expect(successor?.generation == (isFull ? 2 : nil))
     }
@@ -109,7 +109,7 @@ struct SharedLedgerTests {
         #expect(published == 64)
         let sentence = "too many messages wait to be delivered on this node: try again soon"
         #expect(try #require(refusal).sentence.contains(sentence))
-        #expect(shared.trouble == sentence)
+        #expect(shared.unavailableReason == sentence)
         #expect(slow.drainMailbox(atMost: 512).batch.count == published + 1)
         #expect(throws: Never.self) { try fast.publish([draft])[0].get() }
     }
@@ -118,7 +118,7 @@ struct SharedLedgerTests {
 /// Discards records. For each wakeup, reports whether waking the log thread is deferred.
 private struct WakeupRecorder: RecordQueues {
     let woken: @Sendable (_ defersLog: Bool) -> Void
-    let trouble: String? = nil
+    let unavailableReason: String? = nil
 
     func enqueue(_ batch: [Sequenced]) {}
 

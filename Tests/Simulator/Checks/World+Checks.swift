@@ -62,7 +62,7 @@ extension World {
         _ topic: TopicName, on node: Int, kind: TopicDefinition.Kind = .stream,
         durability: TopicDefinition.Durability = .disk, settings: TopicSettings = TopicSettings()
     ) -> Bool {
-        guard let process = nodes[node].process, process.ledger.trouble == nil else { return false }
+        guard let process = nodes[node].process, process.ledger.unavailableReason == nil else { return false }
         let result = process.ledger.sequence { sequencer, wall, batch in
             sequencer.create(
                 topic, kind: kind, durability: durability, owner: "", groups: [], settings: settings, at: wall,
@@ -81,7 +81,7 @@ extension World {
     package func publish(
         _ payload: String, to topic: TopicName, on node: Int, messageID: String? = nil, awaitsReplicas: Bool = false
     ) -> Bool {
-        guard let process = nodes[node].process, process.ledger.trouble == nil else { return false }
+        guard let process = nodes[node].process, process.ledger.unavailableReason == nil else { return false }
         let draft = Draft(
             topic: topic, event: "new-message", key: nil, publisher: "", source: "", messageID: messageID,
             timeToLive: nil, payload: Array("\"\(payload)\"".utf8), needsOwnRecord: awaitsReplicas)
@@ -100,7 +100,7 @@ extension World {
     /// Writes a table row on a node, or deletes it if `value` is nil. Returns the refusal, if any.
     @discardableResult
     package func write(_ value: String?, to key: String, of table: TopicName, on node: Int) -> SequencerRefusal? {
-        guard let process = nodes[node].process, process.ledger.trouble == nil else { return nil }
+        guard let process = nodes[node].process, process.ledger.unavailableReason == nil else { return nil }
         let draft = Draft(
             topic: table, event: "new-message", key: key, publisher: "", source: "", messageID: nil, timeToLive: nil,
             payload: Array((value.map { "\"\($0)\"" } ?? "null").utf8),
@@ -150,7 +150,7 @@ extension World {
     /// the node is down or refuses.
     @discardableResult
     package func purge(on node: Int) -> Bool {
-        guard let process = nodes[node].process, process.ledger.trouble == nil else { return false }
+        guard let process = nodes[node].process, process.ledger.unavailableReason == nil else { return false }
         process.ledger.sequence { sequencer, wall, batch in sequencer.purge(at: wall, into: &batch) }
         process.runControlPlane()
         logEvent("purges", node: node)
@@ -161,7 +161,9 @@ extension World {
     /// refuses.
     @discardableResult
     package func remove(_ victim: Int, on node: Int) -> Bool {
-        guard let process = nodes[node].process, process.ledger.trouble == nil, victim != node else { return false }
+        guard let process = nodes[node].process, process.ledger.unavailableReason == nil, victim != node else {
+            return false
+        }
         let departure = DepartureRecord(node: nodes[victim].id, name: "node-\(victim)", user: "")
         process.ledger.sequence { sequencer, wall, batch in sequencer.remove(departure, at: wall, into: &batch) }
         process.runControlPlane()

@@ -5,7 +5,7 @@ extension World {
     /// Creates or removes a schedule on a node. Returns false if the node is down or refuses.
     @discardableResult
     package func schedule(_ change: ScheduleChange, on node: Int) -> Bool {
-        guard let process = nodes[node].process, process.ledger.trouble == nil else { return false }
+        guard let process = nodes[node].process, process.ledger.unavailableReason == nil else { return false }
         process.ledger.sequence { sequencer, wall, batch in sequencer.schedule(change, at: wall, into: &batch) }
         process.runControlPlane()
         logEvent("schedules", node: node)

@@ -17,7 +17,7 @@ final class LoopLedger: Ledger {
     func registryPosition(of origin: Origin) -> UInt64 { ledger.sequencer.vector[origin, .system] }
 
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
-        if let trouble = ledger.trouble { return drafts.map { _ in .failure(.internal(trouble)) } }
+        if let reason = ledger.unavailableReason { return drafts.map { _ in .failure(.internal(reason)) } }
         return ledger.sequence { sequencer, wall, batch in
             drafts.map { draft in
                 sequencer.publish(draft, at: wall, into: &batch).mapError { Self.refusal($0, draft.topic) }
@@ -26,7 +26,7 @@ final class LoopLedger: Ledger {
     }
 
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
-        if let trouble = ledger.trouble { return .failure(.internal(trouble)) }
+        if let reason = ledger.unavailableReason { return .failure(.internal(reason)) }
         return write(topic.name) { sequencer, wall, batch in
             sequencer.create(
                 topic.name, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups,

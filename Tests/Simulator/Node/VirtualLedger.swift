@@ -9,7 +9,7 @@ final class VirtualLedger: ReplicaLedger {
     var mailboxes: LoopMailboxes
     private(set) var lastTopicChange: UInt64 = 0
     /// Why writes are refused at present; nil if they are accepted.
-    var trouble: String?
+    var unavailableReason: String?
     /// Called with every batch of records, in the order of their local sequence numbers.
     var onBatch: ([Sequenced], _ woken: [Int]) -> Void = { _, _ in }
     /// Called for every skipped range of positions.

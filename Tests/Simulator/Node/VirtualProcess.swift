@@ -86,7 +86,7 @@ package final class VirtualProcess {
         }
         disk.onStalled = { [unowned self] isStalled in
             world.logEvent(isStalled ? "disk full" : "disk has room", node: node.index)
-            ledger.trouble = isStalled ? "the disk takes no records" : nil
+            ledger.unavailableReason = isStalled ? "the disk takes no records" : nil
             post(.accepting(!isStalled))
         }
         disk.onDamage = { [unowned self] found in
