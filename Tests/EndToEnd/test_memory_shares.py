@@ -60,6 +60,23 @@ def test_rows_cannot_fill_the_memory(node):
         ada.publish("ada", "others have room", key="0")
 
 
+@pytest.mark.parametrize("node", [48 * MEBIBYTE], indirect=True)
+def test_old_versions_of_rows_cannot_fill_the_memory(node):
+    tables = [f"table-{number}" for number in range(BATCH)]
+    request = json.dumps({"id": 1, "method": "publish", "attributes": {"topicName": "%s", "key": "k", "message": 1}})
+    frames = b"".join(masked(0x81, (request % name).encode()) for name in tables)
+    with closing(Wire(node, token=EVE)) as wire:
+        for name in tables:
+            wire.say("create-topic", id="create", topicName=name, kind="table")
+            wire.answer("create")
+        for _ in range(800):
+            wire.socket.sendall(frames)
+            reply_count = 0
+            while reply_count < BATCH:
+                reply_count += len(wire.receive())
+            assert memory(node) < 64 * MEBIBYTE, "a container would kill the node"
+
+
 def accepts(client, topic):
     try:
         client.publish(topic, 1)

@@ -31,6 +31,8 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
+    /// The log's last local sequence number when the previous compaction began.
+    private var compactedThrough: UInt64
     /// When to write the next batch of background records, which are records that no publisher is waiting for. The
     /// value is `.distantFuture` once such records have stopped arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
@@ -55,6 +57,7 @@ struct LogLoop: ~Copyable {
         self.observer = observer
         indexBudget = settings.indexBytes.map { IndexBudget(limit: $0) }
         notifiedDurable = log.durableThrough
+        compactedThrough = log.appendedThrough
         let now = clocks().monotonic
         compactAt = now + settings.compactionInterval
         passStartedAt = now
@@ -90,7 +93,7 @@ struct LogLoop: ~Copyable {
             // A deferred sync may have become due during the reads. Start it now, because `nextWakeup` sets no timer
             // for an overdue sync.
             startSyncIfDue(syncs)
-            if clocks().monotonic >= compactAt, !hasFailed {
+            if isCompactionDue, !hasFailed {
                 if let ticket = compact() {
                     isCompacting = true
                     compactions.put(ticket)
@@ -408,9 +411,15 @@ struct LogLoop: ~Copyable {
         observer.notify(.durable(through: notifiedDurable, isAwaited: isAwaited))
     }
 
+    /// Whether enough time has passed since the previous compaction, or enough records have arrived.
+    private var isCompactionDue: Bool {
+        clocks().monotonic >= compactAt || log.appendedThrough - compactedThrough >= settings.recordsPerCompaction
+    }
+
     /// Applies retention and plans the next compaction. Returns the work for the compaction thread, if there is any.
     private mutating func compact() -> CompactionTicket? {
         compactAt = clocks().monotonic + (log.isShortOfSpace ? settings.retryInterval : settings.compactionInterval)
+        compactedThrough = log.appendedThrough
         var ticket: CompactionTicket?
         let wall = clocks().wall
         runCompactionStep { log throws(StorageError) in
@@ -449,4 +458,12 @@ struct LogLoop: ~Copyable {
         for (_, reply) in surveys { reply(nil) }
         surveys = []
     }
+}
+
+extension LogThread.Settings {
+    /// A compaction starts early after this many records.
+    ///
+    /// The old version of an overwritten row takes about 100 bytes of memory until the next compaction. This number
+    /// keeps the old versions below a quarter of ``indexBytes``, however fast clients write.
+    fileprivate var recordsPerCompaction: UInt64 { indexBytes.map { UInt64(max($0 / 4 / 100, 10_000)) } ?? .max }
 }
