@@ -72,7 +72,8 @@ struct MessageIDCache {
         messages[key] = Known(receipt: receipt, arrival: arrival)
         order.append((key, arrival))
         while let oldest = order.first, !oldest.arrival.isWithin(settings.window, of: arrival) { forget(oldest) }
-        while messages.count > settings.capacity, let oldest = order.first {
+        // Limit `order`, not `messages`. A client that keeps recreating a topic can insert the same key many times.
+        while order.count > settings.capacity, let oldest = order.first {
             forget(oldest)
             lastEviction = oldest.arrival
         }

@@ -318,6 +318,24 @@ struct MessageIDTests {
         #expect(try !isRepeat("2", in: &sequencer, at: wall(6_000)))
     }
 
+    @Test("counts an id towards its limit again when the id is reused in a new topic with the same name")
+    func reusedID() throws {
+        var settings = SequencerSettings()
+        settings.capacity = 3
+        var (sequencer, batch) = (try sequencer(settings), [Sequenced]())
+        for number in 1...5 as ClosedRange<Int64> {
+            let now = wall(number * 1_000)
+            _ = try sequencer.destroy(topic, at: now, into: &batch).get()
+            _ = try sequencer.create(
+                topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: now,
+                into: &batch
+            ).get()
+            #expect(try !isRepeat("same", in: &sequencer, at: now))
+        }
+        #expect(sequencer.recentWindow == .seconds(3))
+        #expect(try isRepeat("same", in: &sequencer, at: wall(6_000)))
+    }
+
     /// Publishes a message. Returns whether the sequencer recognized a duplicate.
     private func isRepeat(
         _ id: String, _ payload: String, by publisher: String, from source: String, in sequencer: inout Sequencer
