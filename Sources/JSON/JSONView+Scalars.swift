@@ -88,7 +88,8 @@ extension JSONView {
         var result: [UInt8] = []
         result.reserveCapacity(content.count)
         appendUnescaped(content, to: &result)
-        return result[...]
+        // An escape can shrink from six bytes to one. Drop the spare capacity, because memory limits do not count it.
+        return result.withUnsafeBufferPointer { ArraySlice($0) }
     }
 
     /// Whether the content of a string contains a backslash.

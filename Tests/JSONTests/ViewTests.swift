@@ -13,6 +13,13 @@ struct ViewTests {
         #expect(view["c"] == nil)
     }
 
+    @Test("does not keep the memory of the escapes in a decoded string")
+    func spareCapacity() throws {
+        let view = try json("\"" + String(repeating: #"\u0001"#, count: 1_000) + "\"")
+        let bytes = Array(try #require(view.stringBytes))
+        #expect(bytes.count == 1_000 && bytes.capacity < 1_500)
+    }
+
     @Test("resolves escapes in strings")
     func strings() throws {
         #expect(try json(#""plain""#).string == "plain")

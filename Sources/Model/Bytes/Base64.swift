@@ -91,6 +91,7 @@ package func base64Decode(_ text: some BidirectionalCollection<UInt8>) -> [UInt8
 /// Decodes base64url without padding. Returns nil for an invalid character or length.
 package func base64URLDecode(_ text: some Sequence<UInt8>) -> [UInt8]? {
     var bytes: [UInt8] = []
+    bytes.reserveCapacity(text.underestimatedCount * 3 / 4)
     var bits: UInt32 = 0
     var held = 0
     for character in text {
