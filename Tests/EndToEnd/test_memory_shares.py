@@ -77,6 +77,20 @@ def test_old_versions_of_rows_cannot_fill_the_memory(node):
             assert memory(node) < 64 * MEBIBYTE, "a container would kill the node"
 
 
+@pytest.mark.parametrize("node", [8 * MEMORY], indirect=True)
+@pytest.mark.parametrize("kind", ["stream", "table"])
+def test_a_page_of_history_counts_the_memory_of_headers_and_readers(node, kind):
+    """Each message takes over 10 KB of memory, although its payload is tiny."""
+    names = [f"{number:x}" for number in range(250)]
+    extra = {"headers": dict.fromkeys(names, "a")} if kind == "stream" else {"readers": {"users": ["eve", *names]}}
+    with live(node, EVE) as eve:
+        eve.create("eve", kind=kind)
+        for number in range(200):
+            eve.publish("eve", number, key=str(number), ack="stored", **extra)
+        assert 0 < len(eve.ask("history", topicName="eve", limit=1_000)["messages"]) < 100
+        assert [message["offset"] for message in eve.history("eve")] == list(range(1, 201))
+
+
 def accepts(client, topic):
     try:
         client.publish(topic, 1)

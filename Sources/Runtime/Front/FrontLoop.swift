@@ -50,7 +50,7 @@ package final class FrontLoop {
         events: ScratchArray<MessageEvent>(), requests: ScratchArray<(connection: ConnectionID, request: Request)>()
     )
 
-    let reads = LoopReads()
+    let reads: LoopReads
     let queries = LoopQueries()
     let presence = LoopPresence()
     let peerMessages = LoopPeerMessages()
@@ -103,6 +103,7 @@ package final class FrontLoop {
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
         bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: ProcessHeap.allocatedBytes) }
+        reads = LoopReads(memory: settings.memoryLimit.map { $0 / start.location.loops })
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger
         shard = Shard(

@@ -34,10 +34,24 @@ package struct Entry: Sendable {
         static let damaged = Flags(rawValue: 16)
         /// This message is an old version of a table row. It is hidden from all readers.
         static let superseded: Flags = [.hiddenFromHistory, .hiddenFromSubscribers, Flags(rawValue: 32)]
+        /// The message takes much more space in memory than on disk, because it has many short headers or readers.
+        static let expandsInMemory = Flags(rawValue: 64)
     }
 
     /// Whether the message counts towards the `liveBytes` of a segment.
     var countsAsLive: Bool { segment > 0 && flags.isDisjoint(with: [.expired, .damaged]) }
+
+    /// How many bytes the message counts towards the size limit of a page. This is normally the size of its payload.
+    /// It is more if the rest of the message is large, so that the limit also restricts the memory of the page.
+    var pageCost: UInt32 {
+        if flags.contains(.expandsInMemory) { return UInt32(clamping: Int(size) * Self.expansionFactor) }
+        return max(payloadSize, UInt32(clamping: Int(size) - Self.uncountedBytes))
+    }
+
+    /// A page's size limit ignores this many bytes of each message. That is enough for its names and ids.
+    private static let uncountedBytes = 1_024
+    /// A short header takes about 4 bytes on disk and 64 in memory.
+    private static let expansionFactor = 16
 
     func isExpired(at now: WallTime) -> Bool { expiry <= now.milliseconds }
 }
@@ -49,6 +63,9 @@ extension Entry {
             sequence: sequence, time: record.time, offset: message.offset, expiry: message.expiry?.milliseconds ?? .max,
             segment: segment, position: UInt32(position), size: UInt32(size),
             payloadSize: UInt32(message.size), flags: [])
+        // A deleted row's last value is not stored, so reading the message from disk does not allocate it.
+        let decodedSize = record.payloadCount - (message.formerPayload?.count ?? 0)
+        if segment > 0, decodedSize > 2 * size + Self.uncountedBytes { flags = .expandsInMemory }
     }
 }
 

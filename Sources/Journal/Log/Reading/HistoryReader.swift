@@ -52,14 +52,14 @@ struct HistoryReader {
             let entry = topic.partitions[number][start == nil ? next[number] - 1 : next[number]]
             if isShown(entry) {
                 let isHidden = isHiddenFromViewer(entry)
-                guard limits.hasRoom(for: isHidden ? 0 : entry.payloadSize) else {
+                guard limits.hasRoom(for: isHidden ? 0 : entry.pageCost) else {
                     page.more = true
                     break
                 }
                 if isHidden {
                     limits.countMessage(0)
                 } else if try reader.add(entry) {
-                    limits.countMessage(entry.payloadSize)
+                    limits.countMessage(entry.pageCost)
                 } else {
                     damaged.append((number, entry.sequence))
                     reportLost(entry, in: number)

@@ -98,8 +98,8 @@ struct MessageNumbers {
         while let index = next.indices.filter({ next[$0] > 0 }).max(by: { last($0).sequence < last($1).sequence }) {
             let entry = last(index)
             if !entry.isExpired(at: now), entry.flags.isDisjoint(with: [.hiddenFromSubscribers, .damaged]) {
-                guard limits.hasRoom(for: entry.payloadSize) else { break }
-                limits.countMessage(entry.payloadSize)
+                guard limits.hasRoom(for: entry.pageCost) else { break }
+                limits.countMessage(entry.pageCost)
                 count += 1
             }
             first = entry.sequence

@@ -64,13 +64,13 @@ struct SubscriberReader {
             let number = walks[index].partition
             let entry = topic.partitions[number][walks[index].next]
             if isShown(entry) {
-                guard limits.hasRoom(for: entry.payloadSize), !(reader.isExhausted && limits.mayEndEarly) else {
+                guard limits.hasRoom(for: entry.pageCost), !(reader.isExhausted && limits.mayEndEarly) else {
                     page.more = true
                     break
                 }
                 reportGap(of: index, before: entry.offset)
                 if try reader.add(entry) {
-                    limits.countMessage(entry.payloadSize)
+                    limits.countMessage(entry.pageCost)
                 } else {
                     reportLost(entry, in: number)
                     damaged.append((number, entry.sequence))

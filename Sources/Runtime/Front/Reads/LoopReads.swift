@@ -5,7 +5,7 @@ import Model
 /// Runs a shard's reads outside its event loop, and passes the results back. A read gets a page of messages, the
 /// description of a topic, a presence list or a status report. Confined to one loop.
 final class LoopReads {
-    private var jobs = ServiceQueues()
+    private var jobs: ServiceQueues
     private var sharedReads = SharedReads()
     private var sharedReport = SharedReport()
     /// Pages of messages from the log that are waiting to be passed to the shard. ``ServiceQueues`` limits their total
@@ -13,6 +13,9 @@ final class LoopReads {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether a task that passes the waiting `pages` to the shard is already scheduled.
     private var arePagesDue = false
+
+    /// - Parameter memory: the loop's share of `limits.memory-bytes`; nil if there is no limit.
+    init(memory: Int?) { jobs = ServiceQueues(memory: memory) }
 
     // MARK: The queues
 

@@ -4,8 +4,10 @@ import DequeModule
 /// Queues the jobs that an event loop hands to other threads, such as log reads for a client. Each kind of job has its
 /// own queue.
 package struct ServiceQueues {
-    /// The maximum number of log reads in flight.
-    private static let readLimit = 256
+    /// The maximum number of log reads in flight is within this range. It depends on the memory.
+    private static let readLimits = 16...256
+    /// The loop may run one read for each 8 MiB of its memory. A page has about 1 MiB, so the pages use an eighth.
+    private static let memoryPerRead = 8 << 20
     /// The maximum number of topic descriptions that are looked up at the same time. Lookups of presence lists have
     /// their own limit of the same size.
     private static let lookupLimit = 32
@@ -28,14 +30,18 @@ package struct ServiceQueues {
         }
     }
 
-    private var logReads = ServiceQueue(limit: readLimit)
+    private var logReads: ServiceQueue
     private var descriptions = ServiceQueue(limit: lookupLimit)
     private var presenceLists = ServiceQueue(limit: lookupLimit)
     private var waitingPageBytes = 0 {
         didSet { logReads.setPaused(waitingPageBytes > Self.waitingPageLimit) }
     }
 
-    package init() {}
+    /// - Parameter memory: the loop's share of `limits.memory-bytes`; nil if there is no limit.
+    package init(memory: Int? = nil) {
+        let affordable = (memory ?? .max) / Self.memoryPerRead
+        logReads = ServiceQueue(limit: min(max(affordable, Self.readLimits.lowerBound), Self.readLimits.upperBound))
+    }
 
     /// Starts a job at once if the limit on running jobs allows it. Otherwise, queues the job.
     ///
