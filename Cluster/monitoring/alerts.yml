@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses messages"
-          description: "Its disk is full, slow or broken, or the node is stopping. `/readyz` returns the reason."
+          description: "Its disk is full, slow or broken, or it is out of memory or stopping. `/readyz` returns the reason."
 
       - alert: RoostDiskFilling
         expr: roost_disk_free_bytes / roost_disk_size_bytes < 0.1

@@ -13,7 +13,7 @@ struct RowHeads: Sendable {
     /// For each publisher, the number of extra rows that it has added since the index became full (see `limit`). These
     /// counts start at 0 after a restart, because the index on disk does not say who published a row.
     private var reserveUse: [String: Int] = [:]
-    /// See ``Sequencer/isShortOfMemory``.
+    /// Whether new rows are refused. See ``MemoryPressure``.
     var isShortOfMemory = false
 
     init(_ tables: [TopicGeneration: [String: RowHead]], limit: Int) {

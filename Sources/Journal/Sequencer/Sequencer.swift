@@ -56,10 +56,9 @@ package struct Sequencer: Sendable {
     /// The number of known table rows, including deleted ones. A large row counts as several: see ``RowSize``.
     package var rowCount: Int { rows.count }
 
-    /// While this is true, the node's clients cannot add topics or rows. The records of peers are still accepted.
-    package var isShortOfMemory: Bool {
-        get { rows.isShortOfMemory }
-        set { rows.isShortOfMemory = newValue }
+    /// Decides which writes the node refuses to save memory.
+    package var memoryPressure = MemoryPressure.normal {
+        didSet { rows.isShortOfMemory = memoryPressure != .normal }
     }
 
     /// The number of message ids that are remembered to recognize duplicates.
@@ -117,6 +116,7 @@ package struct Sequencer: Sendable {
         }
         // A duplicate is never refused, because its publisher must learn that the original was stored.
         if known == nil, indexShortage.stops(topic) { return .failure(.indexFull) }
+        if known == nil, memoryPressure.stops(draft) { return .failure(.outOfMemory) }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
@@ -229,7 +229,7 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard registry.topic(name) == nil else { return .failure(.topicExists) }
         if source == nil, !name.isTopLevelSystem {
-            if isShortOfMemory { return .failure(.shortOfMemory) }
+            if memoryPressure != .normal { return .failure(.shortOfMemory) }
             if deletedNames?.allows(name, for: owner, in: registry, at: wall) == false {
                 return .failure(.tooManyDeletions)
             }

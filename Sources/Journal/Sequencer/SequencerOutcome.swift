@@ -18,6 +18,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowLimit(Int)
     /// The node has no memory for another topic or row.
     case shortOfMemory
+    /// The node has no memory for any new message (``MemoryPressure/critical``).
+    case outOfMemory
     /// The log's index has no memory for another message of this topic.
     case indexFull
     /// The user has deleted too many topics, and must wait before creating a topic with a new name.

@@ -163,7 +163,7 @@ extension Engine: NodeServices {
 
     package func unreadiness() async -> String? {
         if isStopping.load(ordering: .relaxed) { return "this node is stopping" }
-        if let reason = ledger.unavailableReason { return reason }
+        if let reason = ledger.notAcceptingReason { return reason }
         return log.hasRoom ? nil : "too many messages wait for this node's disk"
     }
 
@@ -182,8 +182,8 @@ extension Engine: NodeServices {
             Metric("roost_sequence", .gauge, help: "Last local sequence number assigned.", sequence),
             Metric(
                 "roost_accepting", .gauge,
-                help: "1 while the node accepts messages; 0 while its disk cannot store them, or while it stops.",
-                ledger.unavailableReason == nil && !isStopping.load(ordering: .relaxed) ? 1 : 0),
+                help: "1 while the node accepts messages; 0 while it cannot store them, or while it stops.",
+                ledger.notAcceptingReason == nil && !isStopping.load(ordering: .relaxed) ? 1 : 0),
             Metric("roost_topics", .gauge, help: "Number of topics.", topics),
             Metric("roost_queries", .gauge, help: "SQL queries that clients are running.", queries.countOfClients),
             Metric("roost_message_ids", .gauge, help: "Message ids remembered for deduplication.", recent),

@@ -28,6 +28,10 @@ extension Refusal {
             self = .unavailable(
                 "this node has no memory to store more messages in topic \"\(topic)\": shorten the retention of "
                     + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
+        case .outOfMemory:
+            self = .unavailable(
+                "this node has no memory for new messages: try again soon, delete unused topics, "
+                    + "or give the nodes more memory (limits.memory-bytes)")
         case .shortOfMemory:
             self = .unavailable(
                 "this node has no memory for new topics or rows: delete unused topics and tables, "

@@ -88,8 +88,8 @@ package final class SharedLedger: Sendable {
     /// `reason` in the error. Pass nil to accept writes again.
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
-    /// Makes this node refuse new topics and rows from its clients, or accept them again.
-    func setShortOfMemory(_ isShort: Bool) { state.withLock { $0.sequencer.isShortOfMemory = isShort } }
+    /// Sets which writes this node refuses to save memory.
+    func setMemoryPressure(_ pressure: MemoryPressure) { state.withLock { $0.sequencer.memoryPressure = pressure } }
 
     /// Sets which topics refuse new messages from this node's clients. Used when the log's index runs out of memory.
     func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
@@ -128,7 +128,7 @@ package final class SharedLedger: Sendable {
         state.withLock { body($0.sequencer) }
     }
 
-    /// Why the node refuses publishes at present; nil if it accepts them.
+    /// Why the node refuses all new records at present; nil if it accepts them.
     package var unavailableReason: String? {
         let reason = state.withLock { state in
             state.closed ?? state.diskProblem
@@ -136,6 +136,12 @@ package final class SharedLedger: Sendable {
                     ? "too many messages wait to be delivered on this node: try again soon" : nil)
         }
         return reason ?? queues.unavailableReason
+    }
+
+    /// Why the node refuses ordinary messages at present; nil if it accepts them. Unlike ``unavailableReason``, this
+    /// includes a lack of memory, which does not stop the node's own writes.
+    var notAcceptingReason: String? {
+        unavailableReason ?? read { $0.memoryPressure == .critical ? "this node has run out of memory" : nil }
     }
 
     /// Why the node cannot delete topics at present; nil if it can. Deletions can be possible even while publishes are

@@ -45,7 +45,7 @@ final class ScheduleRunner: Sendable {
 
     /// Starts the runs that are due.
     private func startDueRuns() async {
-        guard !engine.isStopping.load(ordering: .relaxed), engine.ledger.unavailableReason == nil else { return }
+        guard !engine.isStopping.load(ordering: .relaxed), engine.ledger.notAcceptingReason == nil else { return }
         let schedules = engine.ledger.read { $0.registry.liveSchedules }
         // Do not bother the control plane if there are no schedules.
         guard !schedules.isEmpty else { return }

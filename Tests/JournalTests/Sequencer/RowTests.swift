@@ -237,14 +237,25 @@ struct RowTests {
             return nil
         }
         _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
-        sequencer.isShortOfMemory = true
+        sequencer.memoryPressure = .high
         #expect(sequencer.publish(draft("b", "1"), at: wall, into: &batch) == .failure(.shortOfMemory))
         _ = try sequencer.publish(draft("a", "2"), at: wall, into: &batch).get()
         #expect(sequencer.admit(record("c", revision: 1, position: 1, after: 0), at: wall, into: &batch) == .taken)
         let refusals = try ["new", "$pusher/1/room", "orders", "$groups"].map(refusalOfCreating)
         #expect(refusals == [.shortOfMemory, .shortOfMemory, .topicExists, nil])
-        sequencer.isShortOfMemory = false
+        sequencer.memoryPressure = .normal
         _ = try sequencer.publish(draft("b", "1"), at: wall, into: &batch).get()
+    }
+
+    @Test("accepts only retries, deletions and the records of peers under critical memory pressure")
+    func criticalPressure() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        _ = try sequencer.publish(draft("a", "1", id: "first"), at: wall, into: &batch).get()
+        sequencer.memoryPressure = .critical
+        #expect(sequencer.publish(draft("a", "2"), at: wall, into: &batch) == .failure(.outOfMemory))
+        #expect(try sequencer.publish(draft("a", "1", id: "first"), at: wall, into: &batch).get().isRepeat)
+        _ = try sequencer.publish(draft("a", "null"), at: wall, into: &batch).get()
+        #expect(sequencer.admit(record("c", revision: 1, position: 1, after: 0), at: wall, into: &batch) == .taken)
     }
 
     @Test("creates no rows above its limit, but accepts those of peers")

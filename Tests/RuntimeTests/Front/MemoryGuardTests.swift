@@ -1,4 +1,5 @@
 import Dispatch
+import Journal
 import Logging
 import Model
 import NIOCore
@@ -61,6 +62,31 @@ struct MemoryGuardTests {
         }
     }
 
+    @Test("raises and lowers the pressure with the memory use, if it finds no connection to close")
+    func pressure() async throws {
+        try await FrontFixture.run { fixture in
+            let memory = FakeMemory(used: 0)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            for (percent, expected) in [(110, MemoryPressure.high), (120, .critical), (118, .high), (99, .normal)] {
+                memory.set(used: Self.limit * percent / 100)
+                try await waitUntil { memory.pressure.withLock { $0 } == expected }
+            }
+        }
+    }
+
+    @Test("reports critical pressure even if a blocked loop keeps it from closing connections")
+    func pressureWithBlockedLoop() async throws {
+        try await FrontFixture.run { fixture in
+            let blockade = await block(fixture.front.ports[0])
+            defer { blockade.signal() }
+            let memory = FakeMemory(used: 2 * Self.limit)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            try await waitUntil { memory.pressure.withLock { $0 } == .critical }
+        }
+    }
+
     @Test("is not needed to close a connection that adds to a large unfinished message in an emergency")
     func unfinishedInput() async throws {
         var settings = FrontSettings()
@@ -81,7 +107,8 @@ struct MemoryGuardTests {
         MemoryGuard(
             limit: Self.limit, ports: fixture.front.ports,
             gauge: MemoryGuard.Gauge(resident: { 2 * Self.limit }, inUse: { memory.measure() }),
-            logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }, setShortOfMemory: { _ in })
+            logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() },
+            setPressure: { pressure in memory.pressure.withLock { $0 = pressure } })
     }
 
     /// Blocks an event loop until the returned semaphore is signalled.
@@ -125,6 +152,8 @@ struct MemoryGuardTests {
 
 /// A memory use that the test sets.
 private final class FakeMemory: Sendable {
+    /// The pressure that the guard has reported last.
+    let pressure = Mutex(MemoryPressure.normal)
     private let state: Mutex<(used: Int, measurements: Int, wasInTask: Bool)>
 
     init(used: Int) { state = Mutex((used, 0, false)) }

@@ -85,7 +85,7 @@ final class LoopLedger: Ledger {
         case .rowHiddenFromOwner: .permissionDenied(action: "hide", topic: topic.text)
         case .rowUnknown: .rowUnknown(topic, "")
         case .rowLimit(let limit): .unavailable("no more than \(limit) rows")
-        case .shortOfMemory, .indexFull, .tooManyDeletions: .unavailable("no memory")
+        case .shortOfMemory, .outOfMemory, .indexFull, .tooManyDeletions: .unavailable("no memory")
         }
     }
 }

@@ -1,3 +1,4 @@
+import Journal
 import Logging
 import Model
 
@@ -10,7 +11,8 @@ import Model
 /// not give the memory of the process: connections share large messages, so the sum would be too high.
 ///
 /// Topics and rows can use more memory than ``MemoryShares`` predicts, for example if topic names are unusually long.
-/// Closing connections does not free that memory. The guard then makes the node refuse new topics and rows.
+/// Closing connections does not free that memory. The guard then makes the node refuse new topics and rows. As a
+/// last resort, the node refuses new messages too (``MemoryPressure``).
 ///
 /// The guard has its own thread, so it keeps working while Swift's cooperative thread pool is busy. It also keeps
 /// working while an event loop is blocked (``EvictionRound``).
@@ -39,15 +41,15 @@ package struct MemoryGuard: Sendable {
     ///
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
-    ///   - setShortOfMemory: makes the node refuse new topics and rows, or accept them again.
+    ///   - setPressure: called whenever the node must refuse more writes, or may accept more.
     package init(
         limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
-        setShortOfMemory: @escaping @Sendable (Bool) -> Void
+        setPressure: @escaping @Sendable (MemoryPressure) -> Void
     ) {
         thread = LinkThread(name: "roost-memory") { [mailbox] in
             var watch = MemoryWatch(
                 limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge, logger: logger,
-                setShortOfMemory: setShortOfMemory)
+                setPressure: setPressure)
             watch.run()
         }
     }
@@ -76,26 +78,33 @@ private struct MemoryWatch {
     /// The shortest and the longest time between two measurements of memory use, in milliseconds.
     private static let intervals = 50...2_000
     private static let warningInterval: Duration = .seconds(60)
+    /// How long the guard tries to end a critical emergency by closing connections, before the node refuses messages.
+    private static let evictionTime: Duration = .seconds(1)
 
     private let limit: Int
     private let gauge: MemoryGuard.Gauge
     private let logger: Logger
-    private let setShortOfMemory: (Bool) -> Void
+    private let setPressure: (MemoryPressure) -> Void
     private var loops: LoopSurvey
     private var emergency: MemoryEmergency
     /// The current round of choosing connections to close, if it is still waiting for an event loop's memory estimates.
     private var openRound: EvictionRound?
     private var nextWarning = MonotonicTime.zero
+    /// Since when the memory use has been above ``MemoryEmergency/criticalLevel``; nil if it is lower.
+    private var criticalSince: MonotonicTime?
+    private var pressure = MemoryPressure.normal {
+        didSet { if pressure != oldValue { setPressure(pressure) } }
+    }
 
     init(
         limit: Int, loops: LoopSurvey, gauge: MemoryGuard.Gauge, logger: Logger,
-        setShortOfMemory: @escaping (Bool) -> Void
+        setPressure: @escaping (MemoryPressure) -> Void
     ) {
         self.limit = limit
         self.loops = loops
         self.gauge = gauge
         self.logger = logger
-        self.setShortOfMemory = setShortOfMemory
+        self.setPressure = setPressure
         emergency = MemoryEmergency(limit: limit)
     }
 
@@ -121,7 +130,25 @@ private struct MemoryWatch {
     private mutating func endShortage() {
         openRound = nil
         loops.discardAnswers()
-        setShortOfMemory(false)
+        criticalSince = nil
+        pressure = .normal
+    }
+
+    /// Sets the pressure of a node that is above its limit.
+    ///
+    /// - Parameter mayEvict: whether closing connections may still free enough memory.
+    private mutating func updatePressure(used: Int, mayEvict: Bool) {
+        let now = LinkClock.now()
+        criticalSince = used > emergency.criticalLevel ? criticalSince ?? now : nil
+        guard let criticalSince else {
+            if !mayEvict || pressure == .critical { pressure = .high }
+            return
+        }
+        guard pressure != .critical, !mayEvict || now - criticalSince >= Self.evictionTime else { return }
+        pressure = .critical
+        logger.error(
+            "the node is far above limits.memory-bytes: it refuses new messages; delete topics or give it more memory",
+            metadata: ["used": "\(used)", "limit": "\(limit)"])
     }
 
     /// Closes the connections that use the most memory, if the node is above its limit.
@@ -137,6 +164,7 @@ private struct MemoryWatch {
             endShortage()
             return false
         }
+        updatePressure(used: used, mayEvict: true)
         if openRound == nil {
             loops.discardAnswers()
         } else if !round.hasGrown(to: used), !round.missingLoops.contains(where: loops.isIdle) {
@@ -153,7 +181,7 @@ private struct MemoryWatch {
             return true
         }
         guard round.isComplete else { return true }
-        setShortOfMemory(true)
+        updatePressure(used: used, mayEvict: false)
         warnAboutRefusing(used: used)
         return false
     }
