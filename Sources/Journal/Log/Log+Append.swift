@@ -48,15 +48,22 @@ extension Log {
     private mutating func writeBatch(_ writer: inout BatchWriter) throws(StorageError) -> UInt32 {
         let firstSequence = writer.frames[0].sequence
         try segments.cleanTail(in: storage)
+        // A segment from an older build has no salt, so it gets no more batches.
         var isNew = true
         if let active = segments.active,
-            active.size == SegmentFormat.headerSize || active.size + writer.length <= settings.segmentBytes
+            active.size == SegmentFormat.headerSize
+                || (active.salt != nil && active.size + writer.length <= settings.segmentBytes)
         {
             isNew = false
         }
         if isNew { try startSegment(at: firstSequence) }
         let number = segments.activeNumber
-        let bytes = writer.encoded(durable: durable)
+        if segments[number].salt == nil {
+            // All segments share one salt, so that recovery still knows it if the start of a segment is damaged.
+            let salt = segments.all.last { $0.salt != nil }?.salt ?? settings.salt
+            segments[number].salt = salt
+        }
+        let bytes = writer.encoded(durable: durable, salt: segments[number].salt)
         do {
             try storage.append(bytes, to: segments[number].name)
         } catch {

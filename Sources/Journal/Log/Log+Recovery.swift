@@ -32,6 +32,8 @@ struct Recovery {
     var readThrough: UInt64 = 0
     /// The first local sequence number of each segment whose file is missing.
     var missing: Set<UInt64> = []
+    /// The salt at the start of each segment, by the segment's first local sequence number.
+    private(set) var salts: [UInt64: BatchSalt] = [:]
     /// The error for a record that has a correct checksum but could not be decoded.
     var refusal: FormatError?
     let now: WallTime?
@@ -62,6 +64,11 @@ struct Recovery {
         let found = Set(names.compactMap { name in SegmentFormat.firstSequence(in: name) })
         missing = Set(log.compaction.lengths.lengths.keys).subtracting(found)
         let segments = found.union(missing).sorted()
+        var salt: BatchSalt?
+        for firstSequence in segments {
+            salt = readSalt(of: firstSequence, at: SegmentFormat.headerSize, default: salt)
+            salts[firstSequence] = salt
+        }
         try findDurable(segments)
         for (index, firstSequence) in segments.enumerated() {
             guard try !read(firstSequence) else { continue }
@@ -119,6 +126,23 @@ struct Recovery {
         }
     }
 
+    /// Reads the salt of the batch at `position`. This must be the known start of a batch, so that the header cannot be
+    /// a forgery inside a payload.
+    ///
+    /// - Parameter previous: the salt of the previous segment. It is used if the header is damaged or unreadable.
+    func readSalt(of firstSequence: UInt64, at position: Int, default previous: BatchSalt?) -> BatchSalt? {
+        // A repaired segment can begin with a few filler bytes, so the header may be a little later.
+        let count = 2 * SegmentFormat.batchHeaderSize
+        guard let bytes = try? log.storage.read(SegmentFormat.name(of: firstSequence), at: position, count: count)
+        else { return previous }
+        return bytes.withUnsafeBytes { bytes in
+            for start in bytes.indices {
+                if let header = SegmentFormat.batchHeader(in: bytes, at: start) { return header.salt }
+            }
+            return previous
+        }
+    }
+
     /// Finds the last record that is known to be synced.
     ///
     /// Records are written in batches. The header of each batch says how far the log had been synced at the time. Newer
@@ -128,13 +152,14 @@ struct Recovery {
             let bytes = try contents(of: firstSequence)
             var found = false
             bytes.withUnsafeBytes { bytes in
-                var position = SegmentFormat.headerSize
+                var (position, salt) = (SegmentFormat.headerSize, salts[firstSequence])
                 while position + SegmentFormat.batchHeaderSize <= bytes.count {
                     guard let header = SegmentFormat.batchHeader(in: bytes, at: position) else {
-                        position += 1
+                        position = SegmentFormat.nextBatch(in: bytes, after: position, salt: salt)
                         continue
                     }
                     durable = max(durable, header.durable)
+                    salt = header.salt
                     found = true
                     position += header.totalLength
                 }

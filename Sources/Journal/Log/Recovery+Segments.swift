@@ -82,7 +82,8 @@ extension Recovery {
     private mutating func index(_ bytes: [UInt8]) -> Bool {
         let number = log.segments.activeNumber
         let firstSequence = log.segments[number].firstSequence
-        var walk = SegmentWalk(base: 0, start: SegmentFormat.headerSize)
+        log.segments[number].salt = salts[firstSequence]
+        var walk = SegmentWalk(base: 0, start: SegmentFormat.headerSize, salt: salts[firstSequence])
         // Collect a batch's records in `pending`, and index them only after reading the whole batch. If the batch is
         // incomplete and was never synced to disk, none of its records may be used.
         var batch: (header: SegmentFormat.BatchHeader, position: Int)?
@@ -93,6 +94,7 @@ extension Recovery {
             case .batch(let header, let position):
                 indexPending(&pending, in: number)
                 batch = (header, position)
+                log.segments[number].salt = header.salt
                 log.segments[number].mark(sequence: header.firstSequence, position: position)
             case .frame(let sequence, let position, let size, let range):
                 guard let record = decode(bytes, range), sequence < ByteReader.ordinalLimit,

@@ -31,6 +31,8 @@ package struct Segment: Sendable {
     /// How many times this process has replaced the segment's file. Data read on another thread is invalid if this
     /// value changed during the read.
     var revision = 0
+    /// The salt of the segment's batches; nil if an older build wrote the segment, or if the salt is unknown.
+    var salt: BatchSalt?
 
     static let markInterval = 64 << 10
 
@@ -70,8 +72,8 @@ package struct Segment: Sendable {
 }
 
 extension Segment {
-    /// Encodes the segment's properties, except its ``number``, its `revision` and its damaged byte ranges. To decode
-    /// them, use ``init(from:number:)``.
+    /// Encodes the segment's properties, except its ``number``, its `revision`, its `salt` and its damaged byte
+    /// ranges. To decode them, use ``init(from:number:)``.
     func encode(into writer: inout ByteWriter) {
         writer.varint(firstSequence)
         writer.varint(UInt64(size))

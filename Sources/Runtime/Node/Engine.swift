@@ -143,13 +143,15 @@ package final class Engine: Sendable {
         var random = SystemRandomNumberGenerator()
         let storage = try DirectoryStorage(path: settings.directory)
         let run = try IdentityFile.advanceEpoch(in: storage, at: settings.clock().wall, random: &random)
-        let (opened, recovered) = try Log.open(storage, settings: settings.log, at: settings.clock().wall)
+        var logSettings = settings.log
+        logSettings.salt = BatchSalt(randomBits: random.next())
+        let (opened, recovered) = try Log.open(storage, settings: logSettings, at: settings.clock().wall)
         report(recovered, logger: logger)
         guard let departure = recovered.registry.departed[run.node] else { return (storage, run, opened, recovered) }
         let folder = try SetAside.perform(in: settings.directory, run)
         let empty = try DirectoryStorage(path: settings.directory)
         let next = try IdentityFile.advanceEpoch(in: empty, at: settings.clock().wall, random: &random)
-        let (log, nothing) = try Log.open(empty, settings: settings.log, at: settings.clock().wall)
+        let (log, nothing) = try Log.open(empty, settings: logSettings, at: settings.clock().wall)
         report(departure, of: run.node, now: next.node, folder, logger: logger)
         return (empty, next, log, nothing)
     }

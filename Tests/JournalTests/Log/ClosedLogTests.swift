@@ -25,6 +25,9 @@ struct ClosedLogTests {
         return log
     }
 
+    /// Opening a log reads one batch header of each segment, to get its salt.
+    private var segmentCount: Int { storage.contents.keys.count { $0.hasPrefix("log-") } }
+
     /// The answers to all kinds of reads, to compare two logs.
     private func answers(_ log: inout Log) throws -> [TopicPage] {
         try [WallTime.at(2_000), .at(100_000)].flatMap { now in
@@ -49,7 +52,7 @@ struct ClosedLogTests {
         let reads = storage.reads
         // Open the log after the window for duplicate detection has passed.
         var (log, recovered) = try Log.open(storage, settings: settings, at: .at(600_000))
-        #expect(storage.reads - reads < 12 && recovered.recent.isEmpty)
+        #expect(storage.reads - reads < 12 + segmentCount && recovered.recent.isEmpty)
         #expect(recovered.lastSequence == before.appendedThrough && recovered.registry == before.registry)
         #expect(recovered.vector == before.vector && log.size == before.size)
         expectSame(try answers(&log), try answers(&before))
@@ -105,7 +108,7 @@ struct ClosedLogTests {
         try before.close()
         let reads = storage.reads
         var log = try Log.open(storage, settings: .small, at: .at(600_000)).log
-        #expect(storage.reads - reads < 12)
+        #expect(storage.reads - reads < 12 + segmentCount)
         expectSame(try answers(&log), try answers(&before))
         try log.store((400..<410).map { author.message(.second, time: 1_500, id: "m\($0)") })
         #expect(try log.history().messages.allSatisfy { $0.record.origin == .first })

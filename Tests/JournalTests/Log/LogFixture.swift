@@ -12,11 +12,11 @@ struct Author {
         self.sequence = sequence
     }
 
-    /// The next message of an origin. `time` is in milliseconds since 1970.
+    /// The next message of an origin. `time` is in milliseconds since 1970. `bytes` replaces `payload`.
     mutating func message(
         _ origin: Origin = .first, topic: TopicName = .news, generation: UInt32 = 1, time: UInt64 = 1_000,
         expiry: Int64? = nil, id: String? = nil, publisher: String = "ann", isOfMemory: Bool = false,
-        payload: String = "{\"a\":1}"
+        payload: String = "{\"a\":1}", bytes: [UInt8]? = nil
     ) -> Sequenced {
         let partition = Partition(origin: origin, generation: generation)
         let offset = offsets[topic, default: Cursor()][partition] + 1
@@ -29,7 +29,7 @@ struct Author {
                     topic: topic, generation: generation, offset: offset, event: "new-message", key: nil,
                     publisher: publisher,
                     source: "s1", messageID: id, expiry: expiry.map { WallTime(milliseconds: $0) },
-                    payload: Array(payload.utf8))))
+                    payload: bytes ?? Array(payload.utf8))))
     }
 
     /// A version of a row.

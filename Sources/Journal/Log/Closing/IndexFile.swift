@@ -133,7 +133,11 @@ extension Recovery {
             for _ in 0..<(try head.count(upTo: head.remaining)) {
                 let number = UInt32(try head.count(upTo: Int(Int32.max)))
                 guard number >= restored.segments.nextNumber else { return nil }
-                restored.segments.append(try Segment(from: &head, number: number))
+                var segment = try Segment(from: &head, number: number)
+                // Look near the end, because an older build may have continued the segment without a salt.
+                segment.salt = readSalt(
+                    of: segment.firstSequence, at: segment.start(for: .max), default: restored.segments.active?.salt)
+                restored.segments.append(segment)
             }
             guard try isUnchanged(restored, names) else { return nil }
             for _ in 0..<(try head.count(upTo: .max)) {

@@ -49,12 +49,12 @@ struct BatchWriter {
     /// Completes the header and returns the encoded batch.
     ///
     /// - Parameter durable: how far the log has been synced to disk. The header stores this location.
-    mutating func encoded(durable: LogLocation) -> [UInt8] {
+    mutating func encoded(durable: LogLocation, salt: BatchSalt?) -> [UInt8] {
         var header: [UInt8] = []
         header.reserveCapacity(SegmentFormat.batchHeaderSize)
         header.append(integer: SegmentFormat.batchMagic)
         header.append(integer: UInt32(length - SegmentFormat.batchHeaderSize))
-        header.append(integer: UInt32(frames.count))
+        header.append(integer: salt?.field ?? UInt32(frames.count))
         header.append(integer: frames.first?.sequence ?? 0)
         header.append(integer: durable.segment)
         header.append(integer: UInt32(durable.length))

@@ -31,7 +31,7 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
 ///
 /// - a magic number
 /// - the total length of the frames
-/// - the number of records
+/// - the ``BatchSalt``, or in old segments the number of records
 /// - the first local sequence number
 /// - the location up to which the log was durable when the batch was written
 /// - a CRC
@@ -101,7 +101,7 @@ enum SegmentFormat {
     /// A batch's header.
     struct BatchHeader: Equatable {
         let bodyLength: Int
-        let count: Int
+        let salt: BatchSalt?
         let firstSequence: UInt64
         let durable: LogLocation
 
@@ -118,11 +118,25 @@ enum SegmentFormat {
         guard CRC32C.checksum(covered) == bytes.integer(at: position + 32, as: UInt32.self) else { return nil }
         return BatchHeader(
             bodyLength: Int(bytes.integer(at: position + 4, as: UInt32.self)),
-            count: Int(bytes.integer(at: position + 8, as: UInt32.self)),
+            salt: BatchSalt(field: bytes.integer(at: position + 8, as: UInt32.self)),
             firstSequence: bytes.integer(at: position + 12, as: UInt64.self),
             durable: LogLocation(
                 segment: bytes.integer(at: position + 20, as: UInt64.self),
                 length: Int(bytes.integer(at: position + 28, as: UInt32.self))))
+    }
+
+    /// Searches for the next batch header after damage at `position`. Returns the end of `bytes` if there is none.
+    ///
+    /// - Parameter salt: the salt that the header must have; nil to accept any header.
+    static func nextBatch(in bytes: UnsafeRawBufferPointer, after position: Int, salt: BatchSalt?) -> Int {
+        var candidate = position + 1
+        while candidate + batchHeaderSize <= bytes.count {
+            if let header = batchHeader(in: bytes, at: candidate), salt == nil || header.salt == salt {
+                return candidate
+            }
+            candidate += 1
+        }
+        return bytes.count
     }
 }
 

@@ -13,7 +13,12 @@ struct SegmentWalk {
         case damage(Range<Int>)
     }
 
+    /// The smallest unit that a disk writes or loses, in bytes.
+    private static let sectorSize = 512
+
     private let base: Int
+    /// The salt of the latest batch. It becomes nil where an older build continued the segment after a downgrade.
+    private var salt: BatchSalt?
     private var position: Int
     private var batchEnd = 0
     /// If the input ended in the middle of a batch, this is the batch's position in the file and its full length.
@@ -22,7 +27,9 @@ struct SegmentWalk {
     /// - Parameters:
     /// - base: the position in the segment file where the buffer passed to `next(in:)` begins.
     /// - start: the offset in that buffer where the first batch begins.
-    init(base: Int, start: Int = 0) {
+    /// - salt: the segment's salt.
+    init(base: Int, start: Int = 0, salt: BatchSalt?) {
+        self.salt = salt
         self.base = base
         position = start
     }
@@ -32,6 +39,7 @@ struct SegmentWalk {
         if position < batchEnd { return frame(in: bytes) }
         guard position < bytes.count, unfinished == nil else { return nil }
         if let header = SegmentFormat.batchHeader(in: bytes, at: position) {
+            salt = header.salt
             guard position + header.totalLength <= bytes.count else {
                 unfinished = (base + position, header.totalLength)
                 return nil
@@ -43,7 +51,7 @@ struct SegmentWalk {
             return .batch(header, at: base + position)
         }
         let start = position
-        position = nextHeader(in: bytes, after: position)
+        position = SegmentFormat.nextBatch(in: bytes, after: position, salt: salt)
         return .damage(base + start..<base + position)
     }
 
@@ -59,7 +67,10 @@ struct SegmentWalk {
         // continue there if that frame is valid. Otherwise, skip the rest of the batch.
         let start = position
         position = batchEnd
-        if start + SegmentFormat.frameHeaderSize <= batchEnd {
+        // Do not trust a length that spans two sectors. If one of them was lost, the length could point into the
+        // message's payload, where a client may have put a forged frame.
+        let isInOneSector = (base + start) % Self.sectorSize + MemoryLayout<UInt32>.size <= Self.sectorSize
+        if isInOneSector, start + SegmentFormat.frameHeaderSize <= batchEnd {
             let next = start + SegmentFormat.frameHeaderSize + Int(bytes.integer(at: start, as: UInt32.self))
             if next < batchEnd, frameSize(in: bytes, at: next) != nil { position = next }
         }
@@ -83,14 +94,5 @@ struct SegmentWalk {
         // Real sequence numbers never reach this limit. A higher number means damage, even if the checksum is correct.
         guard bytes.integer(at: payload, as: UInt64.self) < ByteReader.ordinalLimit else { return nil }
         return SegmentFormat.frameHeaderSize + length
-    }
-
-    private func nextHeader(in bytes: UnsafeRawBufferPointer, after position: Int) -> Int {
-        var candidate = position + 1
-        while candidate + SegmentFormat.batchHeaderSize <= bytes.count {
-            if SegmentFormat.batchHeader(in: bytes, at: candidate) != nil { return candidate }
-            candidate += 1
-        }
-        return bytes.count
     }
 }

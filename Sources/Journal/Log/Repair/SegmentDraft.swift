@@ -26,6 +26,7 @@ struct SegmentDraft {
     init(of segment: Segment, durable: LogLocation) {
         self.segment = Segment(number: segment.number, firstSequence: segment.firstSequence, size: 0)
         self.segment.isRewritten = true
+        self.segment.salt = segment.salt
         self.segment.revision = segment.revision + 1
         self.durable = durable
         file = SegmentFormat.header(ofLength: 0)
@@ -71,7 +72,7 @@ struct SegmentDraft {
                     partition: record.partition(of: message), sequence: frame.sequence,
                     position: base + frame.position, size: frame.size))
         }
-        file += writer.encoded(durable: durable)
+        file += writer.encoded(durable: durable, salt: segment.salt)
         writer = BatchWriter()
         kept = []
     }

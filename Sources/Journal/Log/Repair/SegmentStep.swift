@@ -27,7 +27,7 @@ struct SegmentStep {
         } catch StorageError.missing {
             bytes = []
         }
-        var walk = SegmentWalk(base: position)
+        var walk = SegmentWalk(base: position, salt: segment.salt)
         let end = position + bytes.count
         next = end
         bytes.withUnsafeBytes { window in
@@ -36,6 +36,13 @@ struct SegmentStep {
                     // The bytes at the end of this read look damaged, but they may just be the first part of a batch
                     // header. So the next step reads them again.
                     next = max(range.lowerBound, end - SegmentFormat.batchHeaderSize + 1)
+                    // A step trusts a header at its first byte, without checking the salt. So never start at something
+                    // that looks like a header in the middle of the damage.
+                    if next > range.lowerBound,
+                        window.integer(at: next - position, as: UInt32.self) == SegmentFormat.batchMagic
+                    {
+                        next -= 1
+                    }
                     if next > range.lowerBound { found.append(.damage(range.lowerBound..<next)) }
                 } else {
                     found.append(each)
