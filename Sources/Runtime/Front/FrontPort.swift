@@ -6,7 +6,7 @@ import NIOCore
 /// Lets other threads run code on an event loop. The calls run in the order in which they were made.
 ///
 /// This is a class because a struct with so many references is slow to copy.
-package final class FrontPort: Sendable {
+package final class FrontPort: MailboxReader {
     /// The loop's index.
     let index: Int
     package let eventLoop: any EventLoop

@@ -6,7 +6,7 @@ import Model
 extension Engine: NodeServices {
     package func register(_ port: FrontPort, loop: Int) -> LoopStart {
         loops.add(port, loop: loop)
-        ledger.onMailboxFilled(for: loop) { port.wake() }
+        ledger.setMailboxReader(port, for: loop)
         control.post(.reportLivingPeers)
         control.ask({ port.presenceChanged($0.peerSubscribers) }, answer: { _ in })
         return ledger.start(loop, of: settings.loops)

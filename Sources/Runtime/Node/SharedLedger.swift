@@ -17,6 +17,12 @@ package protocol RecordQueues: Sendable {
     func wakeReaders(defersLog: Bool)
 }
 
+/// An event loop that reads new records from its mailbox. ``FrontPort`` implements this protocol.
+package protocol MailboxReader: AnyObject, Sendable {
+    /// Tells the loop that its mailbox is no longer empty. Called from any thread, without the sequencer's lock.
+    func wake()
+}
+
 /// Holds the sequencer, which numbers new records, and protects it with a lock that all event loops share.
 ///
 /// While the lock is held, each sequenced record is added to the mailbox of every event loop and to `queues`. So the
@@ -26,7 +32,7 @@ package final class SharedLedger: Sendable {
     private let state: Mutex<State>
     private let clock: @Sendable () -> WallTime
     private let queues: any RecordQueues
-    private let wakes: Mutex<[Int: @Sendable () -> Void]>
+    private let mailboxReaders: Mutex<[Int: any MailboxReader]>
     /// Identifies this process as the writer of its records. The value changes at every restart.
     let origin: Origin
     /// The last local sequence number that was assigned before this process started.
@@ -63,12 +69,12 @@ package final class SharedLedger: Sendable {
         state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops)))
         self.clock = clock
         self.queues = queues
-        wakes = Mutex([:])
+        mailboxReaders = Mutex([:])
     }
 
-    /// Sets a closure that is called whenever records arrive in the loop's empty mailbox.
-    package func onMailboxFilled(for loop: Int, _ wake: @escaping @Sendable () -> Void) {
-        wakes.withLock { $0[loop] = wake }
+    /// Sets the reader to wake whenever records arrive in the loop's empty mailbox.
+    package func setMailboxReader(_ reader: any MailboxReader, for loop: Int) {
+        mailboxReaders.withLock { $0[loop] = reader }
     }
 
     /// Makes this node refuse new records because its disk has a problem.
@@ -214,8 +220,8 @@ package final class SharedLedger: Sendable {
 
     private func wake(_ loops: [Int]) {
         guard !loops.isEmpty else { return }
-        let calls = wakes.withLock { wakes in loops.compactMap { wakes[$0] } }
-        for call in calls { call() }
+        let readers = mailboxReaders.withLock { readers in loops.compactMap { readers[$0] } }
+        for reader in readers { reader.wake() }
     }
 }
 
