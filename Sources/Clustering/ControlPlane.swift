@@ -144,7 +144,7 @@ package struct ControlPlane {
         case .opened(let node, let boot, let version):
             replication.opened(node, boot: boot, version: version, in: &turn)
         case .frame(let frame, let node, let boot):
-            replication.receive(frame, from: node, boot: boot, in: &turn)
+            replication.applyFrame(frame, from: node, boot: boot, in: &turn)
         case .sequenced(let batch):
             replication.sequenced(batch, in: &turn)
             for index in batch.indices where batch[index].record.isDeparture {

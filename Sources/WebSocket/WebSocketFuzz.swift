@@ -32,7 +32,7 @@ private func outcome(
             var taken = 0
             while taken < piece.count {
                 let rest = UnsafeRawBufferPointer(rebasing: piece[taken...])
-                taken += try assembler.receive(rest, pausingAfter: pieces, into: &events)
+                taken += try assembler.assemble(rest, pausingAfter: pieces, into: &events)
             }
             let most = fuzzLimit + fuzzLimit / 4 + 512
             precondition(assembler.bufferedByteCount <= most, "more memory is used than the limits allow")

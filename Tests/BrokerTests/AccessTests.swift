@@ -170,7 +170,7 @@ struct AccessChangeTests {
         let (named, wild) = (bench.open(0, bob), bench.open(1, bob))
         bench.send(.follow("t"), from: named)
         bench.send(.follow("#"), from: wild)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.ledger.changeTopic(topic("t"), retention: nil, permission: .ownerOnly)
         bench.publish("t", "hidden")
         _ = bench.ledger.changeTopic(topic("t"), retention: nil, permission: .standard)

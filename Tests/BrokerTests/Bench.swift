@@ -165,7 +165,7 @@ final class Bench {
     }
 
     /// Answers reads, confirms interests and runs turns until the shard has no more work.
-    func settle() {
+    func runUntilIdle() {
         var rounds = 0
         while !reads.isEmpty || !interests.isEmpty || hasWorkLeft {
             rounds += 1

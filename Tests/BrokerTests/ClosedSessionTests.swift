@@ -12,7 +12,7 @@ struct ClosedSessionTests {
         for number in 0..<Self.topicCount { bench.create("t/\(number)") }
         client = bench.open(0)
         bench.send(.follow("t/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     @Test("leaves its topics over several turns, and keeps its index until then")
@@ -22,7 +22,7 @@ struct ClosedSessionTests {
         #expect(bench.shard.sessionCount == 0 && bench.shard.subscriptionCount == 0)
         bench.turn()
         #expect(bench.shard.keepsIndex(of: client) && bench.freed.isEmpty)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lists.isEmpty && bench.mostChangesOfLists <= Self.topicCount / 4)
         #expect(!bench.shard.keepsIndex(of: client) && bench.freed == [client])
         let next = bench.open(0)
@@ -49,7 +49,7 @@ struct ClosedSessionTests {
         bench.create("t/new")
         bench.run { $0.setAccess(.standard, into: &$1) }
         bench.send(.follow("t/new"), from: other)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(Array(bench.lists.values) == [[other]] && bench.freed == [client])
         #expect(bench.shard.subscriberCounts == [topic("t/new"): 1])
     }

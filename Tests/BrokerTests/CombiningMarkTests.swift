@@ -15,7 +15,7 @@ struct CombiningMarkTests {
             let conditions: [Command.Condition] = place == .event ? [.event("other")] : []
             bench.send(.follow("t", conditions: conditions), from: bench.open(index))
         }
-        bench.settle()
+        bench.runUntilIdle()
         var publish = Command.Publish(
             topic: topic("t"), payload: Array("1".utf8), event: place == .event ? name : "new-message",
             key: place == .readers ? "k" : nil)
@@ -24,7 +24,7 @@ struct CombiningMarkTests {
         let publisher = bench.open(0, Principal(user: "root", roles: ["admin"]))
         // Swift sets up types and globals at their first use. That work must not be counted.
         bench.send(.publish(publish), from: publisher)
-        bench.settle()
+        bench.runUntilIdle()
         return bench.instructions {
             bench.send(.publish(publish), from: publisher)
             bench.deliver()
@@ -63,14 +63,14 @@ struct CombiningMarkTests {
         bench.create("t")
         let (subscriber, publisher) = (bench.open(0), bench.open(1))
         bench.send(.follow("t", conditions: [.event(isFilterComposed ? composed : decomposed)]), from: subscriber)
-        bench.settle()
+        bench.runUntilIdle()
         var events: [String] = []
         bench.onNotice = { _, notice in
             if case .event(let item) = notice, let message = item.record.message { events.append(message.event) }
         }
         for event in [composed, "cafe", decomposed] {
             bench.send(.publish(Command.Publish(topic: topic("t"), payload: [49], event: event)), from: publisher)
-            bench.settle()
+            bench.runUntilIdle()
         }
         #expect(events == [composed, decomposed])
     }
@@ -127,7 +127,7 @@ struct ExcludedSessionTests {
         bench.create("t")
         let clients = (0..<801).map { bench.open(UInt32($0)) }
         for client in clients { bench.send(.follow("t"), from: client) }
-        bench.settle()
+        bench.runUntilIdle()
         for client in clients.dropFirst() { bench.congest(client) }
         for _ in 0..<20 {
             let draft = Draft(

@@ -173,7 +173,7 @@ struct CommandAccessTests {
             bench.deliver()
             bench.send(command, from: client)
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.lines(client).last == "subscribed work {}")
             let readable = PermissionMask(guest: [.read], owner: .all, group: [])
             _ = bench.ledger.changeTopic(topic("work"), retention: nil, permission: readable)

@@ -117,9 +117,9 @@ extension Bench {
 
     /// Lets the shard finish its work, and reports all its writes as replicated.
     func replicateAll() {
-        settle()
+        runUntilIdle()
         run { $0.replicated(through: ledger.sequence, into: &$1) }
-        settle()
+        runUntilIdle()
     }
 
     /// Opens a connection and a consumer. The reply is the connection's next line.

@@ -54,7 +54,7 @@ private final class GroupScenario {
         }
         bench.deliver()
         bench.onNotice = { [unowned self] client, notice in
-            if case .consumer(.delivery(let delivery)) = notice { receive(delivery, at: client) }
+            if case .consumer(.delivery(let delivery)) = notice { recordDelivery(delivery, at: client) }
         }
         join("alice", isIdle: false, window: 4)
         bench.losesPeerMessage = { [unowned self] message in
@@ -67,7 +67,7 @@ private final class GroupScenario {
 
     private func number(below limit: Int) -> Int { Int(random.next() % UInt64(limit)) }
 
-    private func receive(_ delivery: ConsumerDelivery, at client: ConnectionID) {
+    private func recordDelivery(_ delivery: ConsumerDelivery, at client: ConnectionID) {
         let (member, message) = (members.first { $0.client == client }!, delivery.item.record.message!)
         #expect(["jobs/shared", "jobs/\(member.user)"].contains(message.topic.text), "seed \(seed)")
         let id = Int(String(decoding: message.payload, as: UTF8.self))!
@@ -78,13 +78,13 @@ private final class GroupScenario {
         }
     }
 
-    private func settle() {
+    private func runUntilIdle() {
         for _ in 0..<3 {
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
             bench.run { [bench] in $0.replicated(through: bench.ledger.sequence, into: &$1) }
         }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func join(_ user: String, isIdle: Bool, window: Int) {
@@ -93,10 +93,10 @@ private final class GroupScenario {
         members.append(Member(client: client, user: user, isIdle: isIdle))
         let options = ConsumerOptions(name: "\(clientCount)", resumes: false, expiry: .zero, window: window)
         bench.send(.consumer(.open(options)), from: client)
-        settle()
+        runUntilIdle()
         bench.send(
             .consumer(.subscribe([.init(.init(groupFilter, group: "g"), guarantee: .atLeastOnce)])), from: client)
-        settle()
+        runUntilIdle()
     }
 
     private func leave(at index: Int) {
@@ -123,7 +123,7 @@ private final class GroupScenario {
             }
             bench.deliver()
         case 4: bench.wait(number(below: 4) == 0 ? .seconds(61) : .milliseconds(300))
-        case 5: settle()
+        case 5: runUntilIdle()
         case 6, 7: if !bench.reads.isEmpty { bench.answerRead() }
         default: acknowledge(members[number(below: members.count)].client)
         }
@@ -135,10 +135,10 @@ private final class GroupScenario {
     private func drain() {
         for delay in [Duration.seconds(61), .seconds(1), .seconds(1)] {
             bench.wait(delay)
-            settle()
+            runUntilIdle()
             while !unacknowledged.isEmpty {
                 for member in members { acknowledge(member.client) }
-                settle()
+                runUntilIdle()
             }
         }
     }
@@ -154,7 +154,7 @@ private final class GroupScenario {
         #expect(completed.count == publishedCount, "seed \(seed)")
         #expect(bench.shard.consumerGroupBytes.messages == 0, "seed \(seed)")
         for index in members.indices.reversed() { leave(at: index) }
-        settle()
+        runUntilIdle()
         #expect(bench.shard.consumerGroupBytes.positions == 0, "seed \(seed)")
         #expect(bench.shard.subscriptionCount == 0, "seed \(seed)")
     }

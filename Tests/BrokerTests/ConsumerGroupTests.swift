@@ -25,13 +25,13 @@ final class ConsumerGroupTests {
         bench.deliver()
     }
 
-    private func settle() {
+    private func runUntilIdle() {
         for _ in 0..<3 {
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
             bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
         }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func open(_ user: String, role: String = "user", window: Int = 64) -> ConnectionID {
@@ -39,7 +39,7 @@ final class ConsumerGroupTests {
         let client = bench.open(clients, Principal(user: user, roles: [role]))
         let options = ConsumerOptions(name: "\(clients)", resumes: false, expiry: .zero, window: window)
         bench.send(.consumer(.open(options)), from: client)
-        settle()
+        runUntilIdle()
         return client
     }
 
@@ -48,7 +48,7 @@ final class ConsumerGroupTests {
     private func join(_ client: ConnectionID, _ text: String = "jobs/+", groups: Range<Int> = 0..<1) -> String {
         let ids = groups.map { ConsumerSubscription.ID(filter(text), group: "g\($0)") }
         bench.send(.consumer(.subscribe(ids.map { .init($0, guarantee: .atLeastOnce) })), from: client)
-        settle()
+        runUntilIdle()
         return bench.lines(client).first { $0.contains("subscribed") } ?? "no reply"
     }
 
@@ -61,7 +61,7 @@ final class ConsumerGroupTests {
     private func publish(_ name: String, _ payloads: [String]) {
         for payload in payloads { bench.publish(name, payload) }
         bench.deliver()
-        settle()
+        runUntilIdle()
     }
 
     /// Acknowledges messages until no more arrive, or for a number of rounds. Returns their payloads.
@@ -74,7 +74,7 @@ final class ConsumerGroupTests {
                 payloads.append(String(words[1]))
                 bench.send(.consumer(.acknowledge(UInt16(words[0].dropFirst())!)), from: client, wantsReply: false)
             }
-            settle()
+            runUntilIdle()
         }
         return payloads
     }
@@ -120,7 +120,7 @@ final class ConsumerGroupTests {
         let others = (0..<17).map { _ in member("eve") }
         publish("jobs/eve", Array(repeating: String(repeating: "1", count: load.bytes), count: load.count))
         if leaves { for client in others { bench.close(client) } }
-        settle()
+        runUntilIdle()
         publish("jobs/alice", ["job"])
         #expect(process(alice) == ["job"])
         guard leaves else { return }
@@ -128,7 +128,7 @@ final class ConsumerGroupTests {
         bench.send(
             .consumer(.subscribe([.init(.init(filter("jobs/+"), group: "g0"), guarantee: .atLeastOnce)])),
             from: successor)
-        settle()
+        runUntilIdle()
         #expect(process(successor).count == load.count)
     }
 
@@ -142,7 +142,7 @@ final class ConsumerGroupTests {
         #expect(!join(second, "other/+").contains("failure"))
         #expect(!join(open("alice"), "jobs/#", groups: 20..<21).contains("failure"))
         bench.close(first)
-        settle()
+        runUntilIdle()
         #expect(!join(second, text).contains("failure"))
     }
 
@@ -153,7 +153,7 @@ final class ConsumerGroupTests {
         let accepted = (0..<20).count { !join(narrow, "x/\($0)/#").contains("failure") }
         #expect(accepted == 19)
         bench.close(wide)
-        settle()
+        runUntilIdle()
         #expect(!join(open("eve"), "x/#").contains("failure"))
     }
 
@@ -170,9 +170,9 @@ final class ConsumerGroupTests {
         let client = bench.open(clients, Principal(user: user, roles: ["user"]))
         let options = ConsumerOptions(name: "stored", resumes: false, expiry: .seconds(60), window: 1)
         bench.send(.consumer(.open(options)), from: client)
-        settle()
+        runUntilIdle()
         bench.send(.consumer(.setState([UInt8](repeating: 1, count: bytes))), from: client)
-        settle()
+        runUntilIdle()
     }
 
     @Test("starts although the user of its oldest member has no storage left", arguments: [false, true])
@@ -188,7 +188,7 @@ final class ConsumerGroupTests {
         let alice = open("alice")
         let reply = join(alice)
         bench.wait(.seconds(1))
-        settle()
+        runUntilIdle()
         #expect(([reply] + bench.lines(alice)).contains { $0.contains("success") })
         publish("jobs/alice", ["job"])
         #expect(process(alice) == ["job"])
@@ -204,7 +204,7 @@ final class ConsumerGroupTests {
         let alice = open("alice")
         bench.send(
             .consumer(.subscribe([.init(.init(filter(text), group: "g0"), guarantee: .atLeastOnce)])), from: alice)
-        settle()
+        runUntilIdle()
         #expect(process(alice).count == 1_400 - held)
     }
 
@@ -249,7 +249,7 @@ final class ConsumerGroupTests {
         bench.create("jobs/open")
         let keeper = bench.open(1_000)
         bench.send(.consumer(.open(.init(name: "k", resumes: true, expiry: .seconds(60), window: 1))), from: keeper)
-        settle()
+        runUntilIdle()
         join(keeper, "jobs/open")
         var members = [keeper]
         func add(_ users: Range<Int>) {
@@ -262,12 +262,12 @@ final class ConsumerGroupTests {
         publish("jobs/open", numbers(1_900))
         add(16..<60)
         for client in members { bench.close(client) }
-        settle()
+        runUntilIdle()
         let alice = open("alice")
         bench.send(
             .consumer(.subscribe([.init(.init(filter("jobs/open"), group: "g0"), guarantee: .atLeastOnce)])),
             from: alice)
-        settle()
+        runUntilIdle()
         #expect(Set(process(alice)) == Set(numbers(1_900)))
     }
 
@@ -301,13 +301,13 @@ final class ConsumerGroupTests {
             let alice = open("alice")
             bench.send(
                 .consumer(.subscribe([.init(.init(filter("1/+"), group: "g0"), guarantee: .atLeastOnce)])), from: alice)
-            settle()
+            runUntilIdle()
             received += process(alice)
         } else {
             bench.close(members[0])
-            settle()
+            runUntilIdle()
             bench.wait(.seconds(1))
-            settle()
+            runUntilIdle()
         }
         #expect(Set(received + process(members[1])).count == 12)
     }
@@ -411,7 +411,7 @@ final class ConsumerGroupTests {
         bench.deliver()
         let first = members.flatMap(bench.lines).count
         #expect(first <= 4_096)
-        settle()
+        runUntilIdle()
         #expect(first + members.flatMap(bench.lines).count == 6_000)
     }
 }

@@ -13,9 +13,9 @@ struct ConsumerTests {
 
     /// Lets the shard finish its work, and reports all its writes as replicated.
     private func replicate() {
-        bench.settle()
+        bench.runUntilIdle()
         bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func open(_ index: UInt32, name: String = "c", window: Int = 10) -> ConnectionID {
@@ -37,13 +37,13 @@ struct ConsumerTests {
 
     private func send(_ command: ConsumerCommand, from client: ConnectionID) {
         bench.send(.consumer(command), from: client, wantsReply: false)
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func publish(_ payloads: String...) {
         for payload in payloads { bench.publish("a", payload) }
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     @Test("replicates each step of an exactly-once delivery first, with one write for many messages")
@@ -188,9 +188,9 @@ struct ConsumerTests {
             var options = ConsumerOptions(name: name, resumes: true, expiry: .seconds(60), window: 1)
             if hasWill { options.will = LastWill(will, delay: .seconds(60)) }
             bench.send(.consumer(.open(options)), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
-            bench.settle()
+            bench.runUntilIdle()
             return bench.lines(client).contains { $0.hasPrefix("refused") }
         }
         #expect(refusals == [false, true, false])

@@ -186,14 +186,14 @@ struct DeliveringTests {
             bench.create(name)
             bench.send(.follow(name), from: client)
         }
-        bench.settle()
+        bench.runUntilIdle()
         bench.congest(client)
         for name in names { bench.publish(name, "1") }
         bench.deliver()
         _ = bench.lines(client)
         bench.drain(client)
         #expect(bench.reads.isEmpty != needsLog)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client).sorted() == names.map { "event \($0) A:1 1" })
     }
 
@@ -217,10 +217,10 @@ struct DeliveringTests {
         bench.answerRead()
         #expect(bench.lines(client) == ["event t A:2 2", "event t A:3 3"])
         bench.congest(client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client) == [])
         bench.drain(client)
-        bench.settle()
+        bench.runUntilIdle()
         bench.publish("t", "6")
         bench.deliver()
         #expect(bench.lines(client) == ["event t A:4 4", "event t A:5 5", "event t A:6 6"])
@@ -250,7 +250,7 @@ struct DeliveringTests {
         let client = bench.open(0)
         bench.send(.follow("a", "b", "c", since: .start(.beginning)), from: client)
         #expect(bench.reads.count == 2)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(
             Set(bench.lines(client).filter { $0.hasPrefix("event") }) == [
                 "event a A:1 1", "event b A:1 1", "event c A:1 1",
@@ -306,7 +306,7 @@ struct DeliveringTests {
         let restarted = Bench(ledger: bench.ledger)
         let client = restarted.open(0)
         restarted.send(.follow("t", since: .start(.beginning)), from: client)
-        restarted.settle()
+        restarted.runUntilIdle()
         restarted.publish("t", "2")
         restarted.deliver()
         #expect(restarted.lines(client) == ["opened alice", "subscribed t {}", "event t A:1 1", "event t A:2 2"])

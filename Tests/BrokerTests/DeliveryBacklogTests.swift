@@ -22,7 +22,7 @@ struct DeliveryBacklogTests {
         (publisher, bystander) = (bench.open(100), bench.open(101))
         for reader in readers {
             bench.send(.follow("t"), from: reader)
-            bench.settle()
+            bench.runUntilIdle()
             _ = bench.lines(reader)
         }
     }
@@ -169,7 +169,7 @@ struct DeliveryBacklogTests {
             #expect(submit([.follow("quiet", group: group)], from: client, arrival: arrival) == 1)
         }
         #expect(bench.shard.isBehind)
-        bench.settle()
+        bench.runUntilIdle()
         let refused = clients.flatMap(bench.lines).filter { $0.hasPrefix("refused CONNECTION_LIMIT") }
         #expect(refused.count == 2)
     }

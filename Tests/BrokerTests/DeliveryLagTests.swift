@@ -26,7 +26,7 @@ struct DeliveryLagTests {
         (0..<count).map { index in
             let session = open(index)
             bench.send(command, from: session)
-            bench.settle()
+            bench.runUntilIdle()
             _ = bench.lines(session)
             return session
         }
@@ -65,7 +65,7 @@ struct DeliveryLagTests {
         bench.create("other")
         let bystander = bench.open(100)
         bench.send(.follow("other"), from: bystander)
-        bench.settle()
+        bench.runUntilIdle()
         publish(0..<1_000)
         bench.publish("other", "7")
         // Serving 20 clients would take 79 steps.
@@ -74,7 +74,7 @@ struct DeliveryLagTests {
         let early = clients.map(received)
         #expect(early.allSatisfy { $0.count < 200 })
         bench.wait(.milliseconds(100))
-        bench.settle()
+        bench.runUntilIdle()
         publish(1_000..<1_001)
         deliverBacklog()
         #expect(zip(early, clients).allSatisfy { $0 + received($1) == Array(0...1_000) })
@@ -113,7 +113,7 @@ struct DeliveryLagTests {
         deliverBacklog()
         #expect(bench.shard.counters[.postponements] == (isSlow ? 1 : 0))
         bench.wait(.milliseconds(100))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(received(client) == Array(0..<400))
     }
 
@@ -132,7 +132,7 @@ struct DeliveryLagTests {
         publish(0..<1_000)
         repeat {
             step()
-            bench.settle()
+            bench.runUntilIdle()
         } while bench.shard.isBehind
         #expect(clients.allSatisfy { received($0).count < 200 })
     }
@@ -144,7 +144,7 @@ struct DeliveryLagTests {
         var steps = 0
         repeat {
             step()
-            bench.settle()
+            bench.runUntilIdle()
             steps += 1
         } while bench.shard.isBehind
         // Serving the clients would take 308 steps.
@@ -169,7 +169,7 @@ struct DeliveryLagTests {
         let connection = bench.open(99, eve)
         let (branches, clients) = ((0..<20).map { bench.branch($0, of: connection) }, (20..<40).map { bench.open($0) })
         for session in branches + clients { bench.send(filtered, from: session) }
-        bench.settle()
+        bench.runUntilIdle()
         for session in branches + clients { _ = bench.lines(session) }
         for _ in 0..<1_000 { bench.publish("t", "1") }
         bench.deliver()
@@ -253,7 +253,7 @@ struct DeliveryLagTests {
         for index: UInt32 in 0..<100 {
             bench.send(.follow("t", conditions: [.event("never")]), from: bench.branch(index, of: connection))
         }
-        bench.settle()
+        bench.runUntilIdle()
         for _ in 0..<1_000 { bench.publish("t", "1") }
         repeat { bench.run { $0.deliverStep(takingAtMost: 512, at: bench.now, into: &$1) } } while bench.shard.isBehind
         bench.turn()
@@ -266,7 +266,7 @@ struct DeliveryLagTests {
             bench.send(.follow("t", group: Command.GroupOptions(name: "g")), from: bench.open(index, eve))
             bench.replicate()
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
         }
         publish(0..<1_000)
         #expect(deliverBacklog() < 60)
@@ -298,7 +298,7 @@ struct DeliveryLagTests {
         for client in clients { bench.drain(client) }
         deliverBacklog()
         bench.wait(.milliseconds(100))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(clients.allSatisfy { received($0) == Array(0..<count) })
     }
 }

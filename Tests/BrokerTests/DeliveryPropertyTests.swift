@@ -156,9 +156,9 @@ private struct Interleaving {
             bench.drain(reader.connection!)
         }
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         bench.wait(.seconds(10))
-        bench.settle()
+        bench.runUntilIdle()
         bench.wait(.seconds(10))
     }
 

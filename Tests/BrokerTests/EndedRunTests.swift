@@ -46,7 +46,7 @@ struct EndedRunTests {
         peersAgree(isComplete: true)
         let client = bench.open(0)
         bench.send(.follow("t", since: .start(.beginning)), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client).suffix(2) == ["subscribed t {}", "event t B:1 1"])
     }
 
@@ -58,7 +58,7 @@ struct EndedRunTests {
             if !isReduced { cursor = Cursor([last: Cursor.completeOffset, bench.partition(of: 2): 1]) }
             let client = bench.open(index)
             bench.send(.follow("t", since: .start(.cursor(cursor))), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             let told = isReduced ? "{B:9007199254740991}" : "{B:1 B:9007199254740991}"
             #expect(bench.lines(client).last == "subscribed t \(told)")
         }
@@ -68,7 +68,7 @@ struct EndedRunTests {
     func late() {
         let client = bench.open(0)
         bench.send(.follow("t", since: .start(.cursor(Cursor([last: Cursor.completeOffset])))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         bench.ledger.publishRemotely(topic("t"), "2")
         bench.publish("t", "3")
         bench.deliver()

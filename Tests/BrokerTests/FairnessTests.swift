@@ -9,7 +9,7 @@ struct FairnessTests {
     /// Sends commands, and returns how many were refused.
     private func refusals(_ commands: [Command], from client: ConnectionID, on bench: Bench) -> Int {
         for command in commands { bench.send(command, from: client) }
-        bench.settle()
+        bench.runUntilIdle()
         return bench.lines(client).count { $0.hasPrefix("refused") }
     }
 

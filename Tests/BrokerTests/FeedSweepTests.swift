@@ -13,7 +13,7 @@ struct FeedSweepTests {
         let client = bench.open(0)
         sessions = (1...Self.sessionCount).map { [bench] in bench.branch(UInt32($0), of: client) }
         for session in sessions { bench.send(.follow("t/#"), from: session) }
-        bench.settle()
+        bench.runUntilIdle()
         for session in sessions { _ = bench.lines(session) }
     }
 
@@ -25,11 +25,11 @@ struct FeedSweepTests {
         let all = Self.topicCount * Self.sessionCount
         for session in sessions { bench.congest(session) }
         #expect(liveCount > all / 2 && liveCount < all)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(liveCount == 0)
         for session in sessions { bench.drain(session) }
         #expect(liveCount < all / 2)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(liveCount == all)
     }
 
@@ -45,7 +45,7 @@ struct FeedSweepTests {
             for _ in 0..<turns { bench.turn() }
             for session in sessions { change(session) }
         }
-        bench.settle()
+        bench.runUntilIdle()
         for (session, lines) in zip(sessions, early) {
             #expect(lines + bench.lines(session) == (1...3).map { "event t/599 A:\($0) \($0)" })
         }
@@ -60,9 +60,9 @@ struct FeedSweepTests {
         let client = bench.open(0)
         let sessions = (1...30).map { bench.branch($0, of: client) }
         for session in sessions { bench.send(.follow("r/#"), from: session) }
-        bench.settle()
+        bench.runUntilIdle()
         for session in sessions { bench.congest(session) }
-        bench.settle()
+        bench.runUntilIdle()
         for session in sessions { _ = bench.lines(session) }
         let busy = names.prefix(4)
         for name in busy { for number in 1...200 { bench.publish(name, "\(number)") } }
@@ -70,7 +70,7 @@ struct FeedSweepTests {
         for session in sessions { bench.drain(session) }
         let early = sessions.map { bench.lines($0) }
         #expect((1..<10_000).contains(early.joined().count))
-        bench.settle()
+        bench.runUntilIdle()
         let expected = busy.flatMap { name in (1...200).map { "event \(name) A:\($0) \($0)" } }
         for (session, lines) in zip(sessions, early) { #expect(lines + bench.lines(session) == expected) }
     }
@@ -79,7 +79,7 @@ struct FeedSweepTests {
     func closes() {
         for session in sessions { bench.congest(session) }
         for session in sessions { bench.close(session) }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lists.isEmpty && bench.shard.subscriptionCount == 0)
     }
 }

@@ -29,7 +29,7 @@ extension GroupTests {
             found = page.messages.map { String(decoding: $0.record.message!.payload, as: UTF8.self) }
         }
         bench.send(.history(Command.History(topic: topic("$dead/work"))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         return found
     }
 

@@ -28,7 +28,7 @@ extension GroupTests {
         bench.create("work", kind: .table)
         bench.replicate()
         _ = bench.announced()
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client).map { $0.prefix(22) } == ["refused NOT_SUPPORTED:"])
     }
 
@@ -73,13 +73,13 @@ extension GroupTests {
         #expect(given(bench, member).isEmpty)
         bench.peersAre([])
         bench.wait(.seconds(2))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member) == ["work work B:1 theirs of g attempt 1"])
         // The peer returns as a new run, and dispatches its new messages itself.
         let again = Origin(node: peer.node, epoch: Epoch(rawValue: 9 << 16))
         bench.peersAre([again])
         bench.wait(.seconds(2))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member).count <= 1)
     }
 
@@ -100,7 +100,7 @@ extension GroupTests {
             record.split(separator: #""done":"\#(before)""#)
                 .joined(separator: #""done":"\#(Cursor([partition: 1]).compactText)""#))
         bench.wait(.seconds(30))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member) == ["work work A:2 2 of g attempt 2"])
     }
 
@@ -115,7 +115,7 @@ extension GroupTests {
         _ = bench.lines(member.client)
         bench.peersAre([])
         bench.wait(.seconds(3))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member) == ["work work B:1 theirs of g attempt 1"])
     }
 
@@ -133,7 +133,7 @@ extension GroupTests {
                 let peers = half % 2 == 0 && flapping ? [] : [other]
                 bench.peersAre(peers)
                 bench.wait(.milliseconds(500))
-                bench.settle()
+                bench.runUntilIdle()
             }
             return given(bench, member)
         }
@@ -157,10 +157,10 @@ extension GroupTests {
         }
         bench.peersAre([])
         bench.wait(.milliseconds(600))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member).isEmpty)
         bench.wait(.milliseconds(600))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member) == ["work work B:1 theirs of g attempt 1"])
     }
 
@@ -176,7 +176,7 @@ extension GroupTests {
         bench.send(.follow("work", group: wish), from: member.client)
         bench.replicate()
         #expect(bench.announced() == ["set groupMember work s0"])
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member).isEmpty && member.numbers.count == 1)
         // The new timeout applies to messages that are dispatched from now on.
         bench.wait(.seconds(6))
@@ -204,7 +204,7 @@ extension GroupTests {
         bench.send(.follow("work", group: Command.GroupOptions(name: "h", acknowledges: true)), from: member.client)
         bench.replicate()
         _ = bench.announced()
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, other) == ["work work A:1 1 of g attempt 2"])
         _ = bench.lines(member.client)
         bench.send(.acknowledge(member.numbers[0]), from: member.client)

@@ -11,7 +11,7 @@ extension GroupTests {
         bench.send(.follow(name, group: Command.GroupOptions(name: group, acknowledges: true)), from: client)
         bench.replicate()
         _ = bench.announced()
-        bench.settle()
+        bench.runUntilIdle()
         return bench.lines(client).first.map { String($0.prefix { $0 != ":" }) } ?? ""
     }
 
@@ -41,7 +41,7 @@ extension GroupTests {
         func joins(_ group: String, of name: String = "work", _ client: ConnectionID) -> Bool {
             _ = bench.lines(client)
             bench.send(.follow(name, group: Command.GroupOptions(name: group, acknowledges: false)), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             return bench.lines(client).contains { $0.hasPrefix("subscribed") }
         }
         let clients = (0..<4).map { (index: UInt32) in bench.open(index, stranger("mallory")) }
@@ -55,7 +55,7 @@ extension GroupTests {
         #expect(joins("a", clients[2]))
         #expect(joins("c", clients[3]))
         bench.close(clients[3])
-        bench.settle()
+        bench.runUntilIdle()
         #expect(joins("e", clients[2]))
     }
 
@@ -70,7 +70,7 @@ extension GroupTests {
             let group = Command.GroupOptions(name: "g\(number)", acknowledges: false)
             bench.send(.follow("work", group: group), from: client)
         }
-        bench.settle()
+        bench.runUntilIdle()
         let lines = clients.flatMap { bench.lines($0) }
         #expect(lines.count { $0.hasPrefix("subscribed") } == 2)
         #expect(lines.count { $0.hasPrefix("refused CONNECTION_LIMIT") } == 3)

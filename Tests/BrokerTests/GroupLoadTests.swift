@@ -12,7 +12,7 @@ extension GroupTests {
         bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
         bench.create("work")
         for number in 0..<100 { bench.tellPresence([far("far\(number)", group: "g\(number)")]) }
-        bench.settle()
+        bench.runUntilIdle()
         for number in 1...20 { bench.publish("work", "\(number)") }
         return bench
     }
@@ -84,7 +84,7 @@ extension GroupTests {
         #expect(bench.reads.isEmpty)
         bench.tellPresence([far("far", acknowledges: true)])
         #expect(bench.reads.count == (memoryBytes == 0 ? 1 : 0))
-        bench.settle()
+        bench.runUntilIdle()
         let deliveries = sent(bench)
         #expect(deliveries.compactMap { $0.item.record.message?.offset } == [1, 3])
         #expect(deliveries.map(\.attempt) == [2, 2])
@@ -98,7 +98,7 @@ extension GroupTests {
         bench.publish("work", "7")
         bench.deliver()
         for attempt in 1...5 {
-            bench.settle()
+            bench.runUntilIdle()
             #expect(given(bench, member) == ["work work A:1 7 of g attempt \(attempt)"])
             bench.wait(.seconds(31))
             #expect(bench.reads.count == 1)
@@ -114,7 +114,7 @@ extension GroupTests {
         let settled = try OffsetRanges(compactText: saved["settled"]?.string ?? "")
         let own = Partition(origin: bench.ledger.origin, generation: 1)
         #expect(done[own] == 0 && !settled.contains(1, of: own) && settled.contains(2, of: own))
-        bench.settle()
+        bench.runUntilIdle()
         let letters = bench.ledger.records.compactMap(\.record.message).filter { $0.topic == topic("$dead/work") }
         try #require(letters.count == 1)
         let letter = try JSONView(parsing: letters[0].payload)
@@ -139,7 +139,7 @@ extension GroupTests {
         var page = bench.ledger.read(read)
         page.messages.removeAll { $0.record.message?.offset == 1 }
         bench.answer(id, .success(page))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member) == ["work work A:2 2 of g attempt 2"])
     }
 
@@ -164,7 +164,7 @@ extension GroupTests {
         }
         #expect(bench.reads.isEmpty)
         bench.wait(.seconds(1))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member) == (1...2).map { "work work A:\($0) \($0) of g attempt 2" })
     }
 
@@ -178,7 +178,7 @@ extension GroupTests {
             #expect(bench.reads.count == round * settings.groups.concurrentReads)
             bench.wait(.seconds(1))
         }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(sent(bench).count == 2_000)
     }
 
@@ -197,7 +197,7 @@ extension GroupTests {
         try #require(bench.reads.count == 1)
         let (_, read) = bench.reads[0]
         #expect(read.messageLimit == 3 && read.byteLimit == 20_000)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(sent(bench).compactMap { $0.item.record.message?.offset } == [2, 4])
     }
 
@@ -220,7 +220,7 @@ extension GroupTests {
             #expect(member.numbers.count <= index + 2)
             bench.send(.acknowledge(member.numbers[index]), from: member.client)
             pageSizes += bench.reads.map(\.read.messageLimit)
-            bench.settle()
+            bench.runUntilIdle()
         }
         #expect(Set(pageSizes) == [8])
         #expect(given(bench, member) == (1...25).map { "work work A:\($0) \($0) of g attempt 1" })
@@ -238,7 +238,7 @@ extension GroupTests {
         let bench = bench { $0.groups.entriesPerUser = 30 }
         func enter(_ name: String) {
             bench.tellPresence([far(name, of: name, acknowledges: true, user: "alice")])
-            bench.settle()
+            bench.runUntilIdle()
         }
         // Each group is left with 20 messages that were delivered once. The first message is acknowledged.
         for (index, name) in ["old", "new"].enumerated() {
@@ -251,18 +251,18 @@ extension GroupTests {
             bench.send(.follow(name, group: Command.GroupOptions(name: "g", acknowledges: true)), from: client)
             bench.replicate()
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
             for number in 1...21 { bench.publish(name, "\(number)") }
             bench.deliver()
             #expect(numbers.count == 21, "the earlier group does not reduce the window")
             for number in numbers.prefix(1) { bench.send(.acknowledge(number), from: client) }
             bench.close(client)
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
         }
         if isProgressSaved { bench.wait(.seconds(2)) }
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         for (name, attempt) in [("new", 2), ("old", 1)] {
             enter(name)
             let deliveries = sent(bench)
@@ -362,7 +362,7 @@ extension GroupTests {
         bench.peersAre([])
         bench.wait(.seconds(2))
         for _ in 1...5 {
-            bench.settle()
+            bench.runUntilIdle()
             #expect(given(bench, member).count == 1)
             bench.wait(.seconds(31))
         }
@@ -376,7 +376,7 @@ extension GroupTests {
         }
         for _ in 0..<2 {
             bench.wait(.seconds(2))
-            bench.settle()
+            bench.runUntilIdle()
         }
         #expect(!bench.ledger.records.contains { $0.record.message?.topic == topic("$dead/work") })
     }

@@ -53,7 +53,7 @@ extension GroupTests {
         #expect(attempts(bench).isEmpty)
         bench.peersAre([peer])
         bench.wait(.zero)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(attempts(bench) == [1, 1, 1])
     }
 }

@@ -17,7 +17,7 @@ extension GroupTests {
             let number = member.numbers[shown]
             shown += 1
             if !open.contains(shown) { bench.send(.acknowledge(number), from: member.client) }
-            bench.settle()
+            bench.runUntilIdle()
         }
         bench.wait(.seconds(2))
         return member
@@ -28,7 +28,7 @@ extension GroupTests {
         let after = bench(ledger: ledger, change)
         let heir = join(after, 0, acknowledges: true)
         after.wait(.milliseconds(200))
-        after.settle()
+        after.runUntilIdle()
         return given(after, heir).map { String($0.split(separator: " ")[3]) }
     }
 
@@ -53,7 +53,7 @@ extension GroupTests {
         var isIdle: [Bool] = []
         for number in member.numbers {
             before.send(.acknowledge(number), from: member.client)
-            before.settle()
+            before.runUntilIdle()
             before.run { isIdle.append($0.pauseGroups(at: before.now, into: &$1)) }
         }
         #expect(isIdle == [false, true])
@@ -74,7 +74,7 @@ extension GroupTests {
         #expect(member.numbers.isEmpty)
         bench.run { $0.resumeGroups(at: bench.now, into: &$1) }
         bench.wait(.milliseconds(200))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(member.numbers.count == 1)
     }
 
@@ -103,7 +103,7 @@ extension GroupTests {
         #expect(given(bench, member).isEmpty)
         bench.peersAre([])
         bench.wait(.seconds(2))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member).map { $0.split(separator: " ")[3] } == ["5", "9"])
     }
 
@@ -117,7 +117,7 @@ extension GroupTests {
             bench.peersAre([])
             for _ in 0..<2 {
                 bench.wait(.seconds(2))
-                bench.settle()
+                bench.runUntilIdle()
             }
             return given(bench, member).map { $0.split(separator: " ")[3] }
         }
@@ -145,10 +145,10 @@ extension GroupTests {
         // The other node had seen three messages when it created the group.
         let own = Partition(origin: bench.ledger.origin, generation: 1)
         bench.publishRemotely("$groups", record(start: Cursor([own: 3]), settled: nil))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member).map { $0.split(separator: " ")[3] } == ["4", "5"])
         bench.publishRemotely("$groups", record(start: Cursor([own: 1]), settled: nil))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(given(bench, member).map { $0.split(separator: " ")[3] } == ["2", "3"])
     }
 

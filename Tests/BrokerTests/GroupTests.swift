@@ -12,7 +12,7 @@ struct GroupTests {
         change(&settings)
         let bench = Bench(settings: settings, ledger: ledger)
         bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -42,7 +42,7 @@ struct GroupTests {
             .follow("work", group: Command.GroupOptions(name: group, acknowledges: acknowledges)), from: member.client)
         bench.replicate()
         _ = bench.announced()
-        bench.settle()
+        bench.runUntilIdle()
         return member
     }
 
@@ -130,7 +130,7 @@ struct GroupTests {
         #expect(bench.announced().isEmpty && bench.lines(client).isEmpty && records(bench).count == 1)
         bench.replicate()
         #expect(bench.announced() == ["set groupMember work s0"])
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client) == ["subscribed work {A:1}"])
         bench.publish("work", "after")
         bench.deliver()
@@ -243,7 +243,7 @@ struct GroupTests {
                 let numbers = member.numbers
                 member.numbers = []
                 for number in numbers { bench.send(.acknowledge(number), from: member.client) }
-                bench.settle()
+                bench.runUntilIdle()
                 shown += given(bench, member).map { String($0.split(separator: " ")[3]) }
                 bench.wait(.milliseconds(200))
             }
@@ -318,7 +318,7 @@ struct GroupTests {
             bench.send(.follow(name, group: Command.GroupOptions(name: "g", acknowledges: acknowledges)), from: client)
             bench.replicate()
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.lines(client) == ["subscribed \(name) {}"])
         }
         // Records of such a group are ignored, even if another node wrote them.
@@ -399,7 +399,7 @@ struct GroupTests {
         let retention = Retention(messages: 7, seconds: 3_600)
         let owner = bench.open(2)
         bench.send(.createTopic(Command.CreateTopic(name: topic("work"), retention: retention)), from: owner)
-        bench.settle()
+        bench.runUntilIdle()
         _ = join(bench, 0, acknowledges: true)
         bench.publish("work", "1")
         for _ in 1...6 { bench.wait(.seconds(30)) }

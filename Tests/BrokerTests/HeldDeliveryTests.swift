@@ -67,7 +67,7 @@ extension GroupTests {
         bench.create("work", mask: .ownerOnly)
         let member = join(bench, 0)
         bench.send(.follow("a/#"), from: member.client)
-        bench.settle()
+        bench.runUntilIdle()
         let peer = TestLedger(home: TestLedger.origin(2))
         peer.replicate(from: bench.ledger)
         receiveWork(1, from: peer, bench, member)

@@ -65,7 +65,7 @@ struct HiddenTopicTests {
             let (bench, client) = bench(with: existing, settings: settings)
             for wildcard in ["$other/#", "$other/+"] {
                 bench.send(.follow(wildcard, since: .cursors([topic(name): Cursor()])), from: client)
-                bench.settle()
+                bench.runUntilIdle()
             }
             return bench.lines(client)
         }

@@ -13,7 +13,7 @@ struct LargeSelectorTests {
     private func subscribe(_ index: UInt32, _ conditions: [Command.Condition]) -> ConnectionID {
         let client = bench.open(index)
         bench.send(.follow("t", conditions: conditions), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.lines(client)
         return client
     }
@@ -72,7 +72,7 @@ struct LargeSelectorTests {
         for client in clients { bench.drain(client) }
         let early = clients.map(received)
         #expect(early.count(where: { !$0.isEmpty }) < 10)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(zip(early, clients).allSatisfy { $0 + received($1) == Array(0..<20) })
     }
 }

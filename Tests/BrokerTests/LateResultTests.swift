@@ -73,7 +73,7 @@ struct StaleLoopTests {
         guest = bench.open(1, Principal(user: "bob", roles: ["user"]))
         bench.send(.follow("diary", presence: .observer, responds: true), from: guest)
         _ = bench.announced()
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func makePrivate() {
@@ -92,7 +92,7 @@ struct StaleLoopTests {
     func presence() {
         let owner = bench.open(0)
         bench.send(.follow("diary", presence: .member), from: owner)
-        bench.settle()
+        bench.runUntilIdle()
         makePrivate()
         _ = bench.announced()
         #expect(bench.lines(guest).count == 1 && bench.lists.values.allSatisfy { !$0.contains(guest) })

@@ -17,7 +17,7 @@ struct LatencyTests {
     func deliveries() {
         bench.create("t")
         for index in 0..<3 { bench.send(.follow("t"), from: bench.open(UInt32(index))) }
-        bench.settle()
+        bench.runUntilIdle()
         bench.publish("t", "1")
         bench.wait(.milliseconds(30))
         bench.deliver()
@@ -27,7 +27,7 @@ struct LatencyTests {
         #expect(counts(.ownDelivery) == only(3, within: 50))
         #expect((0.06...0.15).contains(bench.shard.counters.latencies[.ownDelivery].sum), "each of them counts")
         bench.send(.follow("t", since: .start(.beginning)), from: bench.open(3))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.shard.isMeasuring == false)
     }
 

@@ -38,14 +38,14 @@ struct ManyTopicsTests {
         func replies() -> Int { bench.lines(client).count { $0.hasPrefix("subscribed") } }
         bench.congest(client)
         bench.send(.subscribe(Command.Subscribe(filters: Array(repeating: filter("a/#"), count: 200))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         let first = replies()
         #expect(first == 4_096 / Self.count + 1)
         bench.run { $0.setAccess(.standard, into: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(replies() == 0)
         bench.drain(client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(replies() == 200 - first)
     }
 
@@ -56,11 +56,11 @@ struct ManyTopicsTests {
         let filters = Array(repeating: filter("a/#"), count: 400)
         bench.congest(client)
         bench.send(.subscribe(Command.Subscribe(filters: filters, since: .start(.beginning))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         // The start positions take 1 MiB. Without the limit, they would take three times as much.
         #expect(memory() > 1 << 20 && memory() < 2 << 20)
         bench.drain(client)
-        bench.settle()
+        bench.runUntilIdle()
         let replies = bench.lines(client).count { $0.hasPrefix("subscribed") }
         #expect(replies == 400 && memory() < 1 << 16)
     }
@@ -69,14 +69,14 @@ struct ManyTopicsTests {
     func pendingBytes() {
         bench.congest(client)
         bench.send(.subscribe(Command.Subscribe(filters: Array(repeating: filter("a/#"), count: 200))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         let before = bench.shard.pendingCount(of: client)
         // Each request holds a little more than 4 MiB.
         let filters = Array(repeating: filter(String(repeating: "x/", count: 120) + "+"), count: 1_024)
         for _ in 0..<10 { bench.send(.unsubscribe(filters), from: client) }
         #expect(bench.shard.pendingCount(of: client) == before + 8 && memory() > 32 << 20)
         bench.drain(client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.shard.pendingCount(of: client) == 0 && memory() < 1 << 16)
     }
 
@@ -93,7 +93,7 @@ struct ManyTopicsTests {
         bench.create("z", mask: .ownerOnly)
         let alice = bench.open(1)
         bench.send(.follow("a/#", "z"), from: alice)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lists.count == Self.count + 1)
         for number in 0..<Self.count {
             bench.send(.assume(Principal(user: "guest\(number % 2)", roles: ["user"])), from: alice)
@@ -129,7 +129,7 @@ struct ManyTopicsTests {
         let alice = bench.open(1)
         for text in ["a/#", "z"] {
             bench.send(.follow(text), from: alice)
-            bench.settle()
+            bench.runUntilIdle()
         }
         // This change takes no right away. The message must arrive, and must not hide the next change.
         bench.run { $0.setAccess(.standard, into: &$1) }
@@ -153,10 +153,10 @@ struct ManyTopicsTests {
         let (alice, others) = (bench.open(1), (2..<6).map { bench.open($0) })
         for text in ["a/#", "z"] {
             bench.send(.follow(text), from: alice)
-            bench.settle()
+            bench.runUntilIdle()
         }
         for other in others { bench.send(.follow("z"), from: other) }
-        bench.settle()
+        bench.runUntilIdle()
         for (user, roles, line) in [
             ("alice", ["user", "extra"], "event z A:1 1"), ("guest", ["user"], "ended z PERMISSION_DENIED"),
         ] {
@@ -176,7 +176,7 @@ struct ManyTopicsTests {
         for command in [Command.follow("a/#"), .follow("z", responds: true)] {
             bench.send(command, from: responder)
             _ = bench.announced()
-            bench.settle()
+            bench.runUntilIdle()
         }
         bench.send(.assume(Principal(user: "guest", roles: ["user"])), from: responder)
         _ = bench.lines(responder)
@@ -191,13 +191,13 @@ struct ManyTopicsTests {
         bench.deliver()
         let alice = bench.open(1)
         bench.send(.follow("a/#"), from: alice)
-        bench.settle()
+        bench.runUntilIdle()
         bench.send(.follow("z", since: .start(.beginning)), from: alice)
         bench.answerRead()
         #expect(bench.reads.count == 1)
         bench.send(.assume(Principal(user: "guest", roles: ["user"])), from: alice)
         _ = bench.lines(alice)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(alice) == ["ended z PERMISSION_DENIED"])
     }
 
@@ -205,19 +205,19 @@ struct ManyTopicsTests {
     func bound() {
         for wildcard in ["a/#", "#", "+/+"] {
             bench.send(.follow(wildcard), from: client)
-            bench.settle()
+            bench.runUntilIdle()
         }
         #expect(bench.lines(client).map { $0.prefix(12) } == ["subscribed a", "subscribed #", "subscribed +"])
         #expect(bench.lists.values.filter { $0 == [client] }.count == Self.count)
         bench.run { $0.setAccess(AccessPolicy(roles: [:]), into: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lists.isEmpty)
         bench.run { $0.setAccess(.standard, into: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lists.count == Self.count)
         bench.send(.unsubscribe([filter("a/#")]), from: client)
         bench.send(.unsubscribe([filter("#"), filter("+/+")]), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         let answers = ["unsubscribed a/#", "unsubscribed #", "unsubscribed +/+"]
         #expect(bench.lists.isEmpty && bench.lines(client).suffix(3) == answers[...])
         #expect(bench.ledger.mostHeads <= Self.perTurn && bench.mostChangesOfLists <= Self.perTurn)
@@ -245,7 +245,7 @@ struct ManyTopicsTests {
         bench.publish(Self.name(29), "early")
         bench.deliver()
         #expect(bench.lines(client) == [])
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         // The first topic was read before the message arrived, and the last topic after it.
         #expect(lines.first?.contains(" a/00{A:1} ") == true && lines.first?.hasSuffix(" a/29{A:2}") == true)
@@ -265,7 +265,7 @@ struct ManyTopicsTests {
             bench.publish(name, "new")
         }
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         #expect(lines.first?.contains("a/29") == false)
         #expect(lines.first?.split(separator: " ").count { $0.hasPrefix("a/00{") } == 1)
@@ -278,7 +278,7 @@ struct ManyTopicsTests {
         bench.confirm()
         bench.send(.unsubscribe([filter("a/#")]), from: client)
         bench.send(.follow("a/07"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         #expect(lines.map { $0.prefix(14) } == ["subscribed a/#", "unsubscribed a", "subscribed a/0"])
         #expect(bench.lists.count == 1)
@@ -303,7 +303,7 @@ struct ManyTopicsTests {
     @Test("visits no topics to unsubscribe from wildcards that the client does not have")
     func unknownWildcards() {
         bench.send(.follow("a/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.lines(client)
         bench.send(.unsubscribe([filter("+/+"), filter("#")]), from: client)
         bench.turn()
@@ -314,12 +314,12 @@ struct ManyTopicsTests {
     @Test("does not let a queued unsubscribe cancel a later subscribe")
     func subscribeAfterQueuedUnsubscribe() {
         bench.send(.follow("a/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.lines(client)
         bench.send(.unsubscribe([filter("a/#")]), from: client)
         bench.send(.unsubscribe([filter("a/07")]), from: client)
         bench.send(.follow("a/07"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         #expect(lines.map { $0.prefix(14) } == ["unsubscribed a", "unsubscribed a", "subscribed a/0"])
         bench.publish(Self.name(7), "1")
@@ -333,7 +333,7 @@ struct ManyTopicsTests {
         begin(.follow("a/#", since: .cursors([topic("a/03"): seen])), turns: 2)
         bench.publish("a/03", "more")
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         let told = events()
         #expect(told.count == Self.count && Set(told).count == Self.count)
         #expect(told.contains("event a/03 A:2 more") && !told.contains("event a/03 A:1 old"))
@@ -347,7 +347,7 @@ struct ManyTopicsTests {
             if !bench.interests.isEmpty { bench.confirm() }
             for _ in 0..<turns { if bench.reads.isEmpty { bench.turn() } else { bench.answerRead() } }
             bench.close(client)
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.lists.isEmpty && bench.shard.subscriptionCount == 0 && bench.announced.isEmpty)
             #expect((0..<Self.count).allSatisfy { bench.shard.subscriberCount(of: topic(Self.name($0))) == 0 })
         }
@@ -357,12 +357,12 @@ struct ManyTopicsTests {
         "tells nobody of a topic that comes while their rights are checked, under the index of one that they followed")
     func reusedIndex() {
         begin(.follow("a/#"), turns: 0)
-        bench.settle()
+        bench.runUntilIdle()
         bench.run { $0.setAccess(AccessPolicy(roles: [:]), into: &$1) }
         _ = bench.ledger.destroyTopic(topic(Self.name(29)))
         bench.deliver()
         bench.create("secret")
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         #expect(lines.contains { $0.hasPrefix("ended a/28") } && !lines.contains { $0.contains("secret") }, "\(lines)")
     }
@@ -371,7 +371,7 @@ struct ManyTopicsTests {
     func revoked() {
         bench.create("b")
         bench.send(.follow("b"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         for _ in 0..<10 {
             bench.send(.follow("a/#"), from: client)
             if !bench.interests.isEmpty { bench.confirm() }
@@ -384,7 +384,7 @@ struct ManyTopicsTests {
         bench.deliver()
         let lines = bench.lines(client)
         #expect(lines.contains { $0.hasPrefix("ended b ") } && !lines.contains { $0.contains("secret") }, "\(lines)")
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lists.isEmpty && bench.shard.pendingCount(of: client) == 0)
     }
 

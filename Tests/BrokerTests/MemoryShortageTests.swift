@@ -19,7 +19,7 @@ struct MemoryShortageTests {
         client = bench.open(0)
         bench.create("old")
         bench.send(.follow("old", "t/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.lines(client)
     }
 
@@ -27,7 +27,7 @@ struct MemoryShortageTests {
     func refusesSubscriptions() {
         memory.isShort = true
         bench.send(.follow("a/#", "b/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client).map { $0.contains("short of memory") } == [true, true])
         #expect(bench.shard.subscriptionCount == 2 && bench.closes.isEmpty)
         bench.publish("old", "1")
@@ -36,7 +36,7 @@ struct MemoryShortageTests {
 
         memory.isShort = false
         bench.send(.follow("a/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.shard.subscriptionCount == 3)
     }
 
@@ -57,7 +57,7 @@ struct MemoryShortageTests {
         for number in 0..<200 { bench.create("u/\(number)") }
         if isShort { memory.spareBytes = 4_096 }
         bench.send(.follow("u/#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(Set(bench.closes) == (isShort ? ["evicted"] : []))
         #expect((bench.lists.count == 201) == !isShort)
     }

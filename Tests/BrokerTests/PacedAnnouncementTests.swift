@@ -22,7 +22,7 @@ struct PacedAnnouncementTests {
         (subscribe.channel.missingTopic, subscribe.channel.occupancy) = (.wait, occupancy)
         subscribe.channel.grant = .read
         bench.send(.subscribe(subscribe), from: client)
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     /// Returns the presence changes since the last call.
@@ -62,10 +62,10 @@ struct PacedAnnouncementTests {
         var subscribe = Command.Subscribe(filters: [filter("room")], presence: .member)
         subscribe.channel.missingTopic = .wait
         bench.send(.subscribe(subscribe), from: guest)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.ledger.destroyTopic(topic("room"), authorizedBy: nil)
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         // The second announcement detaches the member from the deleted topic.
         #expect(announced() == ["set member room s8", "set member room s8"])
         closeMembers()

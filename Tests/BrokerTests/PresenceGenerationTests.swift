@@ -37,7 +37,7 @@ struct PresenceGenerationTests {
         var subscribe = Command.Subscribe(filters: [filter("room")], presence: .member)
         subscribe.channel.missingTopic = .wait
         bench.send(.subscribe(subscribe), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         bench.tellPresence([old(.member)])
         replaceTopic()
         _ = (bench.announced(), bench.lines(client))

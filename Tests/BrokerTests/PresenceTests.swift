@@ -201,13 +201,13 @@ struct PresenceTests {
         let bench = bench { $0.presence.listedMembers = 3 }
         let (first, second) = (bench.open(0), bench.open(1))
         bench.send(.follow("room", presence: .observer), from: first)
-        bench.settle()
+        bench.runUntilIdle()
         bench.tellPresence((1...3).map { member("x\($0)") })
         for _ in 0..<2 { bench.tellPresence([member("x4"), .remove(member("x4").key)]) }
         bench.close(first)
         bench.tellPresence([.remove(member("x3").key)])
         bench.send(.follow("room", presence: .observer), from: second)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.lines(second)
         bench.wait(.seconds(1))
         #expect(bench.lines(second).isEmpty)
@@ -220,7 +220,7 @@ struct PresenceTests {
         bench.send(.follow("+", presence: .typing), from: typist)
         let other = bench.open(1)
         bench.send(.follow("+", presence: .typing), from: other)
-        bench.settle()
+        bench.runUntilIdle()
         (_, _) = (bench.lines(typist), bench.lines(other))
         func type(_ isTyping: Bool = true) {
             bench.send(.typing(topic("room"), isTyping: isTyping, state: []), from: typist)
@@ -253,7 +253,7 @@ struct PresenceTests {
         bench.create("secret", mask: PermissionMask(rawValue: 0)!)
         let client = bench.open(0, Principal(user: "eve", roles: ["user"]))
         bench.send(.follow("+", presence: .typing), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.lines(client)
         let key = PresenceKey(.typing, in: topic("secret"), connection: "x")
         bench.tellPresence([.set(key, PresenceEntry(user: "bob", since: WallTime(milliseconds: 1)))])

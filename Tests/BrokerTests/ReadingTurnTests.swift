@@ -23,7 +23,7 @@ struct ReadingTurnTests {
         let answered = bench.lines(client).count
         #expect(answered == ShardSettings().reads.perConnection, "the others wait until it has read these")
         bench.drain(client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client).count == wanted - answered)
         #expect(bench.shard.pendingCount(of: client) == 0)
     }
@@ -89,7 +89,7 @@ struct ReadingTurnTests {
         func follow(_ text: String, _ count: Int) -> String? {
             let places = (0..<count).map { (topic("new/\($0)"), Cursor([partition: 5])) }
             bench.send(.follow(text, since: .cursors(Dictionary(uniqueKeysWithValues: places))), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             return bench.lines(client).first { $0.hasPrefix("subscribed") || $0.hasPrefix("refused") }
         }
         #expect(follow("new/#", 5)?.hasPrefix("subscribed") == true)

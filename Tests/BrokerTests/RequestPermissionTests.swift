@@ -19,7 +19,7 @@ struct RequestPermissionTests {
         for bench in [near, far] { bench.create("work") }
         let clients = (requester: near.open(1, requester), responder: far.open(0, responder))
         far.send(.follow("work", responds: true), from: clients.responder)
-        far.settle()
+        far.runUntilIdle()
         let address = ConnectionAddress(
             node: NodeID(rawValue: 2), loop: 0, connection: clients.responder, session: "s0")
         let entry = PresenceEntry(

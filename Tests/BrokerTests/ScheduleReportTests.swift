@@ -23,7 +23,7 @@ struct ScheduleReportTests {
         let admin = bench.open(2, Principal(user: "root", roles: ["admin"]))
         let clients = [own, other, admin]
         for client in clients { bench.send(.follow("$schedules"), from: client) }
-        bench.settle()
+        bench.runUntilIdle()
         for client in clients { _ = bench.lines(client) }
         let topics = [#"["open"]"#, #"["closed"]"#, #"["open","closed"]"#, #"["gone"]"#, "[]", "7", #"["open",7]"#]
         for (id, names) in topics.enumerated() { report(id, names) }
@@ -36,7 +36,7 @@ struct ScheduleReportTests {
         bench.create("gone")
         for (client, count) in zip(clients, events) {
             bench.send(.history(Command.History(topic: topic("$schedules"), limit: 100)), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.lines(client).last?.hasPrefix("history $schedules \(count) ") == true)
         }
     }
@@ -46,7 +46,7 @@ struct ScheduleReportTests {
         bench.create("table", kind: .table)
         let (creator, other) = (bench.open(0), bench.open(1, bob))
         for client in [creator, other] { bench.send(.follow("$schedules"), from: client) }
-        bench.settle()
+        bench.runUntilIdle()
         for topics in [#"["table"]"#, #"["open","table"]"#, #"["$schedules"]"#] {
             bench.publish("$schedules", #"{"rows_returned":3,"owner":"alice","topics":\#(topics)}"#)
         }
@@ -60,11 +60,11 @@ struct ScheduleReportTests {
         let admin = bench.open(0, Principal(user: "root", roles: ["admin"]))
         let other = bench.open(1, bob)
         bench.send(.follow("$schedules"), from: other)
-        bench.settle()
+        bench.runUntilIdle()
         var publish = Command.Publish(topic: topic("$schedules"), payload: Array(#"{"topics":["open"]}"#.utf8))
         publish.headers = [ScheduleReport.header(generations: [generation])]
         bench.send(.publish(publish), from: admin)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(other).filter { $0.hasPrefix("event") }.count == (generation == 1 ? 1 : 0))
     }
 
@@ -72,7 +72,7 @@ struct ScheduleReportTests {
     func manySubscribers() {
         let clients = [bench.open(0, bob), bench.open(1), bench.open(2, bob), bench.open(3)]
         for client in clients { bench.send(.follow("$schedules"), from: client) }
-        bench.settle()
+        bench.runUntilIdle()
         report(1, #"["open","closed"]"#)
         #expect(clients.map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [0, 1, 0, 1])
     }
@@ -83,7 +83,7 @@ struct ScheduleReportTests {
         _ = bench.lines(client)
         bench.send(.query(Query(sql: #"SELECT * FROM "$schedules""#)), from: client)
         bench.send(.follow("$schedules", group: Command.GroupOptions(name: "g", acknowledges: false)), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         #expect(lines.count == 2 && bench.queries.isEmpty)
         #expect(lines[0].hasPrefix("refused NOT_SUPPORTED") && lines[1].hasPrefix("refused PERMISSION_DENIED"))

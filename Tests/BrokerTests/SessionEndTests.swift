@@ -183,7 +183,7 @@ extension Bench {
     func settleAll() {
         repeat {
             _ = announced()
-            settle()
+            runUntilIdle()
             while !verifications.isEmpty { verify(Principal(user: "ann", roles: ["user", "admin"])) }
             while !reports.isEmpty { report() }
             while !describes.isEmpty {

@@ -58,7 +58,7 @@ struct SubscribingTests {
         let cursor = Cursor([Partition(origin: bench.ledger.home, generation: 1): 2])
         bench.send(.follow("t", since: .start(.cursor(cursor))), from: client)
         #expect(bench.lines(client) == ["opened alice"])
-        bench.settle()
+        bench.runUntilIdle()
         bench.publish("t", "7")
         bench.deliver()
         #expect(
@@ -89,7 +89,7 @@ struct SubscribingTests {
         let client = bench.open(0)
         let ahead = Cursor([Partition(origin: TestLedger.origin(2), generation: 1): 3])
         bench.send(.follow("t", since: .start(.cursor(ahead))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         for number in 2...5 { bench.ledger.publishRemotely(topic("t"), "\(number)") }
         bench.deliver()
         #expect(bench.lines(client) == ["opened alice", "subscribed t {B:3}", "event t B:4 4", "event t B:5 5"])
@@ -156,7 +156,7 @@ struct SubscribingTests {
         bench.send(.follow("t", since: .start(.beginning)), from: client)
         bench.answerRead()
         bench.answer(stale.id, .success(bench.ledger.read(stale.read)))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(
             bench.lines(client) == [
                 "opened alice", "subscribed t {A:2}", "subscribed t {}", "event t A:1 1", "event t A:2 2",
@@ -170,7 +170,7 @@ struct SubscribingTests {
         let client = bench.open(0)
         let partition = Partition(origin: TestLedger.origin(2), generation: 1)
         bench.send(.follow("t", since: .start(.cursor(Cursor([partition: 2])))), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         bench.ledger.publishRemotely(topic("t"), "5", lost: 4)
         bench.deliver()
         #expect(bench.lines(client).dropFirst() == ["subscribed t {B:2}", "gap t B:3-4 lost", "event t B:5 5"])
@@ -182,7 +182,7 @@ struct SubscribingTests {
         let client = bench.open(0)
         bench.send(.follow("a/b"), from: client)
         bench.send(.follow("a/+", "#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         bench.publish("a/b", "1")
         bench.deliver()
         #expect(bench.lines(client).filter { $0.hasPrefix("event") } == ["event a/b A:1 1"])
@@ -220,7 +220,7 @@ struct SubscribingTests {
         let client = bench.open(0)
         bench.send(.follow("t", since: .start(.beginning)), from: client)
         bench.send(.unsubscribe([filter("t")]), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(
             bench.lines(client) == [
                 "opened alice", "refused INVALID_MESSAGE: an unsubscribe cancelled the subscription before it was live",
@@ -235,7 +235,7 @@ struct SubscribingTests {
         let (named, wild) = (bench.open(0), bench.open(1))
         bench.send(.follow("t"), from: named)
         bench.send(.follow("+"), from: wild)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.ledger.destroyTopic(topic("t"))
         bench.create("t")
         bench.publish("t", "new")
@@ -279,7 +279,7 @@ struct WildcardTests {
     func later() {
         let client = bench.open(0)
         bench.send(.follow("a/+"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         _ = bench.ledger.createTopic(
             TopicCreation(
                 name: topic("a/x"), kind: .stream, durability: .disk, owner: "bob", groups: [],
@@ -304,7 +304,7 @@ struct WildcardTests {
         bench.create("a/z")
         bench.publish("a/z", "1")
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         let lines = bench.lines(client)
         #expect(lines[1] == "subscribed a/# a/x{A:1} a/y{} a/z{}")
         #expect(
@@ -346,15 +346,15 @@ struct WildcardTests {
         for name in ["a", "b", "c"] { bench.create(name) }
         let client = bench.open(0)
         bench.send(.follow("#"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         for name in ["d", "e"] { bench.create(name) }
         _ = bench.lines(client)
         for name in ["a", "b", "c", "d", "e"] { bench.publish(name, "1") }
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client) == ["a", "b", "c", "d", "e"].map { "event \($0) A:1 1" })
         bench.send(.follow("a", "b"), from: client)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(
             bench.lines(client) == [
                 "subscribed a {A:1}", "refused CONNECTION_LIMIT: a connection may have at most 2 subscriptions",
@@ -372,10 +372,10 @@ struct ContestedTopicTests {
         let client = bench.open(0)
         bench.send(.follow("t", since: .start(.beginning)), from: client)
         // The other node's creation can arrive while the start position is still being read from the log.
-        if !isPending { bench.settle() }
+        if !isPending { bench.runUntilIdle() }
         bench.ledger.createEarlier(topic("t"), durability: .memory)
         bench.deliver()
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(client) == ["opened alice", "subscribed t {}"])
         #expect(bench.announced == [filter("t")], "other nodes forward a memory topic only to those who ask for it")
         bench.ledger.publishRemotely(topic("t"), "1")

@@ -15,7 +15,7 @@ struct TableTests {
         var publish = Command.Publish(topic: topic("t"), payload: Array(payload.utf8), event: event, key: key)
         if let readers { publish.readers = .changed(readers) }
         bench.send(.publish(publish), from: client)
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func open(_ index: UInt32, _ user: String, groups: [String] = [], role: String = "user") -> ConnectionID {
@@ -28,7 +28,7 @@ struct TableTests {
         bench.send(
             .subscribe(Command.Subscribe(filters: [TopicFilter(topic("t"))], since: since, snapshot: snapshot)),
             from: client)
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     @Test("gives a subscriber who asks for them the rows that there are, then every change once")
@@ -106,7 +106,7 @@ struct TableTests {
             // The rows are read in a different order than requested, and the connection has closed in the meantime.
             bench.close(writer)
             bench.answerRead(1)
-            bench.settle()
+            bench.runUntilIdle()
         }
         #expect(ends == ["1", "1", "2"])
         #expect(
@@ -129,7 +129,7 @@ struct TableTests {
         publish("b", "null", from: writer)
         _ = bench.ledger.destroyTopic(topic("t"))
         _ = bench.lines(writer)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(writer) == ["refused TOPIC_NOT_FOUND: topic \"t\" does not exist: create it first"])
     }
 
@@ -145,7 +145,7 @@ struct TableTests {
             bench.send(.publish(publish), from: writer)
         }
         #expect(bench.shard.pendingCount(of: writer) == 2)
-        bench.settle()
+        bench.runUntilIdle()
         bench.durable()
         #expect(bench.shard.pendingCount(of: writer) == 0)
     }
@@ -163,7 +163,7 @@ struct TableTests {
         _ = bench.ledger.createTopic(creation)
         if isHeardOf { bench.deliver() }
         let before = bench.ledger.sequence
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.shard.pendingCount(of: writer) == 0)
         #expect(bench.ledger.sequence == before)
         let refusal = "refused TOPIC_NOT_FOUND: topic \"t\" does not exist: create it first"
@@ -176,7 +176,7 @@ struct TableTests {
         publish("a", "null", from: writer)
         for number in 0..<1_100 { publish("b", "\(number)", from: writer) }
         #expect(bench.lines(writer).count == 77)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(writer).count == 1_024)
     }
 
@@ -247,10 +247,10 @@ struct TableTests {
         write("secret", "2", from: writer)
         write("open", "3", from: writer)
         bench.send(.history(Command.History(topic: topic("t"), since: .beginning)), from: bob)
-        bench.settle()
+        bench.runUntilIdle()
         for key in ["secret", "open", "none"] {
             bench.send(.row(topic("t"), key: key), from: bob)
-            bench.settle()
+            bench.runUntilIdle()
         }
         let lines = bench.lines(bob)
         #expect(!lines.contains { $0.contains("event") || $0.contains("t secret") })
@@ -266,7 +266,7 @@ struct TableTests {
     func viewer() {
         let bob = open(0, "bob")
         let admin = open(1, "root", role: "admin")
-        bench.settle()
+        bench.runUntilIdle()
         for client in [bob, admin] {
             bench.send(.history(Command.History(topic: topic("t"), since: .beginning)), from: client)
         }

@@ -26,7 +26,7 @@ struct TopicChangeBudgetTests {
     func stopsEarly() {
         let bench = Bench(receiversPerStep: 25)
         for index: UInt32 in 1...10 { bench.send(.follow("rooms/#"), from: bench.open(index)) }
-        bench.settle()
+        bench.runUntilIdle()
         let (client, names) = (bench.open(0), (0..<20).map { topic("rooms/\($0)") })
         func processed(_ commands: [Command]) -> Int {
             let reference = RequestReference(id: nil, method: "test")

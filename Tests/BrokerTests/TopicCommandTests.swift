@@ -93,7 +93,7 @@ struct TopicCommandTests {
         let description = TopicDescription(
             definition: definition, statistics: TopicStatistics(messages: 3, bytes: 3), subscribers: 7, heads: Cursor())
         bench.run { $0.described(id, .success(description), into: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(
             bench.lines(client).dropFirst() == [
                 "permission t \(PermissionMask.standard.rawValue)", "topic t of 7", "history t 2 {A:3}",
@@ -132,12 +132,12 @@ struct TopicCommandTests {
         #expect(bench.lines(client) == ["topics " + names.sorted().joined(separator: " ")])
         for text in ["r1/#", "r2/+", "r3/a/+", "+/+", "#", "r1/a/#"] {
             bench.send(.follow(text), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             let found = names.filter { filter(text).matches(topic($0)) }.sorted()
             let line = (["subscribed \(text)"] + found.map { "\($0){}" }).joined(separator: " ")
             #expect(bench.lines(client) == [found.isEmpty ? line + " " : line])
             bench.send(.unsubscribe([filter(text)]), from: client)
-            bench.settle()
+            bench.runUntilIdle()
             _ = bench.lines(client)
             #expect(
                 bench.shard.subscriptionCount == 0

@@ -30,7 +30,7 @@ struct TopicRuleTests {
         bench.send(.follow("rooms/1"), from: reader)
         #expect(bench.lines(reader).first?.hasPrefix("refused TOPIC_NOT_FOUND") == true)
         bench.send(.follow("rooms/1"), from: ann)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.lines(ann) == ["subscribed rooms/1 {}"])
         bench.send(say("rooms/1"), from: ann)
         bench.send(say("rooms/2"), from: ann)

@@ -86,7 +86,7 @@ struct TracingTests {
         bench.send(.follow("room", conditions: [.event("sale"), .field("n", equals: [49])]), from: bob)
         bench.send(.follow("room"), from: eve)
         bench.congest(eve)
-        bench.settle()
+        bench.runUntilIdle()
         let watcher = trace()
         #expect(lines(.ready) == ["ready"])
         bench.send(.say("room", #"{"n":2}"#), from: ann)
@@ -101,7 +101,7 @@ struct TracingTests {
                 "delivery eve queued: it reads too slowly, and will get this message from the log when it catches up",
             ])
         bench.drain(eve)
-        bench.settle()
+        bench.runUntilIdle()
         read(watcher)
         #expect(
             lines(.delivery) == [
@@ -164,7 +164,7 @@ struct TracingTests {
         bench.create("rooms/hidden", mask: .ownerOnly)
         let ann = bench.open(0, user("ann"))
         bench.send(.follow("rooms/+"), from: ann)
-        bench.settle()
+        bench.runUntilIdle()
         trace("rooms/hidden")
         let mask = PermissionMask.ownerOnly.rawValue
         #expect(
@@ -224,7 +224,7 @@ struct TracingTests {
             lag: 0, isConnected: state == "alive")
     }
 
-    private func receive(_ peerMessage: PeerMessage) {
+    private func deliverMessage(_ peerMessage: PeerMessage) {
         bench.run { [bench] shard, effects in shard.route(peerMessage, at: bench.now, into: &effects) }
     }
 
@@ -293,7 +293,7 @@ struct TracingTests {
     func otherSubscriptions() {
         let ann = bench.open(0, user("ann"))
         bench.send(.follow("rooms/+"), from: ann)
-        bench.settle()
+        bench.runUntilIdle()
         trace(user: "ann")
         #expect(
             lines(.subscriber) == [
@@ -333,7 +333,8 @@ struct TracingTests {
             loop: 0, connection: ConnectionID(index: 1, generation: 1), dialect: "Live")
         event.client = TraceEvent.Client(user: "bob", session: "s", location: location)
         event.outcome = .sent
-        receive(.traced(TraceReport(id: order.id, events: [event], node: NodeID(rawValue: 2), loop: 0, loops: 1)))
+        deliverMessage(
+            .traced(TraceReport(id: order.id, events: [event], node: NodeID(rawValue: 2), loop: 0, loops: 1)))
         read(watcher)
         _ = lines()
         live(1)
@@ -352,7 +353,7 @@ struct TracingTests {
     @Test("says whether a user was connected to a dead node, or that it does not know")
     func formerUsers() {
         live(1, 2, 3)
-        receive(.users(UserList(origin: TestLedger.origin(2), loop: 0, names: ["bob"], count: 1)))
+        deliverMessage(.users(UserList(origin: TestLedger.origin(2), loop: 0, names: ["bob"], count: 1)))
         live(1)
         let members = [member(2, "dead"), member(3, "dead")]
         let unknown = "it is unknown whether it was connected to node-3, which is dead"

@@ -16,7 +16,7 @@ struct WildcardCostTests {
     @discardableResult
     private func subscribe(_ filters: [TopicFilter], from client: ConnectionID, on bench: Bench) -> [String] {
         for each in filters { bench.send(.follow(each.text), from: client) }
-        bench.settle()
+        bench.runUntilIdle()
         return bench.lines(client).filter { $0.hasPrefix("refused") }
     }
 
@@ -61,10 +61,10 @@ struct WildcardCostTests {
         subscribe([filter("a/+/a/a/a/a/y/y")], from: second, on: bench)
         #expect(bench.announced == [filter("a/+/a/a/a/a/#")])
         bench.close(first)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.announced == [filter("a/+/a/a/a/a/#")])
         bench.close(second)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.announced.isEmpty)
     }
 

@@ -101,7 +101,7 @@ package final class World {
         for arrival in network.arrivals(channel, from: from, to: to, at: now) {
             at(arrival) { [unowned self] in
                 guard network.isOpen(from: from, to: to), to < nodes.count else { return }
-                nodes[to].process?.receive(packet, channel, from: from, boot: boot)
+                nodes[to].process?.deliver(packet, channel, from: from, boot: boot)
             }
         }
     }

@@ -263,7 +263,7 @@ struct CompressedMessageTests {
         while taken < bytes.count {
             var events: [MessageEvent] = []
             taken += try bytes[taken...].withUnsafeBytes {
-                try assembler.receive($0, pausingAfter: 65_536, into: &events)
+                try assembler.assemble($0, pausingAfter: 65_536, into: &events)
             }
             #expect(events.count == 1)
             count += 1

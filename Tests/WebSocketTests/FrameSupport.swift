@@ -12,7 +12,7 @@ extension MessageAssembler {
     mutating func feed(_ bytes: some Collection<UInt8>, into outcome: inout Outcome) {
         do {
             try Array(bytes).withUnsafeBufferPointer { (buffer) throws(ProtocolViolation) in
-                try receive(UnsafeRawBufferPointer(buffer), into: &outcome.events)
+                try assemble(UnsafeRawBufferPointer(buffer), into: &outcome.events)
             }
         } catch {
             outcome.violation = error

@@ -214,11 +214,11 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     }
 
     func announcementCounts(of user: String) -> (total: Int, own: Int) {
-        let (members, responders) = (presence.announcements, requests.announcements)
-        let (workers, sharers) = (groupMembers.memberships.counts, consumers.groups.counts)
+        let (topicMembers, responders) = (presence.announcements, requests.announcements)
+        let (queueGroupMembers, sharers) = (groupMembers.memberships.counts, consumers.groups.counts)
         return (
-            members.total + responders.total + workers.total + sharers.total,
-            members[user] + responders[user] + workers[user] + sharers[user]
+            topicMembers.total + responders.total + queueGroupMembers.total + sharers.total,
+            topicMembers[user] + responders[user] + queueGroupMembers[user] + sharers[user]
         )
     }
 

@@ -207,7 +207,7 @@ package struct Membership: Sendable {
 
     /// Processes a packet. The caller must already have verified that the packet comes from `node`, is addressed to
     /// this process, and was not tampered with.
-    package mutating func receive(
+    package mutating func applyPacket(
         _ packet: ArraySlice<UInt8>, from node: NodeID, at hostPort: HostPort, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
     ) {

@@ -2,7 +2,7 @@ import Model
 
 extension Replication {
     /// Processes a frame from a peer's process.
-    package mutating func receive(_ bytes: [UInt8], from peer: NodeID, boot: Boot, in turn: inout ReplicationTurn) {
+    package mutating func applyFrame(_ bytes: [UInt8], from peer: NodeID, boot: Boot, in turn: inout ReplicationTurn) {
         guard !departed.contains(peer) else { return }
         let frame: LaneFrame
         do {

@@ -93,7 +93,7 @@ final class WebSocketHandler: ChannelInboundHandler {
         var events: [MessageEvent] = []
         var violation: ProtocolViolation?
         do throws(ProtocolViolation) {
-            try assembler.receive(bytes, into: &events)
+            try assembler.assemble(bytes, into: &events)
         } catch {
             violation = error
         }

@@ -290,7 +290,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private func passToHTTP(_ bytes: ByteBuffer) {
         hasPassedBytes = true
         unansweredBytes += bytes.readableBytes
-        stream?.receive(bytes)
+        stream?.forwardInput(bytes)
     }
 
     /// Finishes one read from the socket. Normally the HTTP handlers receive the data and then ask for more. If this

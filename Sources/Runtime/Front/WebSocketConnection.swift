@@ -59,7 +59,7 @@ final class WebSocketConnection: DuplexConnection {
         var events = loop.scratch.events.borrow()
         defer { loop.scratch.events.recycle(&events) }
         do throws(ProtocolViolation) {
-            let count = try assembler.receive(
+            let count = try assembler.assemble(
                 bytes, pausingAfter: Self.bytesAtOnce, inputLimit: Self.bytesAtOnce, eventLimit: eventsAtOnce,
                 into: &events)
             dispatch(events)

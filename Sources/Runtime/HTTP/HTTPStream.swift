@@ -100,7 +100,7 @@ final class HTTPStream: Channel, ChannelCore {
     func closeCall() { call.withLock { $0.take() }?.close() }
 
     /// Passes received bytes to the HTTP handlers.
-    func receive(_ bytes: ByteBuffer) { if isActive { pipeline.fireChannelRead(bytes) } }
+    func forwardInput(_ bytes: ByteBuffer) { if isActive { pipeline.fireChannelRead(bytes) } }
 
     /// Signals the end of one read from the socket.
     func completeRead() {

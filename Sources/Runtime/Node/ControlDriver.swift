@@ -40,7 +40,7 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
 /// Runs the control plane on its own event loop, and performs the I/O that it requests.
 ///
 /// A separate loop keeps the node responsive to its peers while the client loops are busy. While the loop is idle, the
-/// thread that receives frames may run the control plane instead (see ``receive(_:)``).
+/// thread that receives frames may run the control plane instead (see ``applyOrPost(_:)``).
 package final class ControlDriver: Sendable {
     private let loop: any EventLoop
     private let inbox: Mutex<Inbox>
@@ -52,7 +52,7 @@ package final class ControlDriver: Sendable {
     /// waiting forever.
     private let hasEnded = Mutex(false)
 
-    /// ``receive(_:)`` processes batches of up to this many bytes on the caller's thread (64 KiB).
+    /// ``applyOrPost(_:)`` processes batches of up to this many bytes on the caller's thread (64 KiB).
     package static let directReceiveLimit = 64 << 10
 
     private struct Inbox {
@@ -177,7 +177,7 @@ package final class ControlDriver: Sendable {
     ///
     /// Waking the control loop costs more than processing a few frames. So if the control plane has nothing else to do,
     /// this method processes a small batch of frames on the calling thread. Otherwise it works like `post`.
-    package func receive(_ inputs: [ControlPlane.Input]) {
+    package func applyOrPost(_ inputs: [ControlPlane.Input]) {
         guard Self.isSmallBatchOfFrames(inputs), core.withLockIfAvailable({ applyIfIdle(inputs, $0) }) == true else {
             return post(inputs)
         }

@@ -108,7 +108,7 @@ package final class Engine: Sendable {
         let busSettings = BusSettings(descriptors: raiseDescriptorLimit())
         bus = try NanomsgBus(identity: link, keys: settings.keys, listen: settings.bus, settings: busSettings) {
             [control] events in
-            control.receive(events.compactMap(ControlPlane.Input.init))
+            control.applyOrPost(events.compactMap(ControlPlane.Input.init))
         }
         do {
             gossip = try GossipSocket(identity: link, keys: settings.keys, listen: settings.gossip) {

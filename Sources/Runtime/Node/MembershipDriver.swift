@@ -63,7 +63,7 @@ final class MembershipDriver: Sendable {
                 case .met(let node, let boot, let hostPort):
                     membership.helloAnswered(node, boot: boot, at: hostPort, at: now, into: &effects)
                 case .packet(let node, _, let hostPort, let packet):
-                    membership.receive(packet[...], from: node, at: hostPort, at: now, into: &effects)
+                    membership.applyPacket(packet[...], from: node, at: hostPort, at: now, into: &effects)
                 case .refused: break
                 }
             }

@@ -27,7 +27,7 @@ package struct MessageAssembler: ~Copyable {
     private var control: [UInt8] = []
     /// Whether a close frame or a violation has ended the stream.
     private var isFinished = false
-    /// The total decompressed size, in bytes, of the compressed messages that the last call to `receive` completed.
+    /// The total decompressed size, in bytes, of the compressed messages that the last call to `assemble` completed.
     package private(set) var inflatedCount = 0
 
     /// - Parameters:
@@ -52,13 +52,13 @@ package struct MessageAssembler: ~Copyable {
     /// After a close frame or a protocol violation, all further bytes are ignored (RFC 6455 §1.4).
     /// - Throws: a protocol violation, which ends the connection. Messages that came before the violation are still
     ///   appended to `events`.
-    package mutating func receive(
+    package mutating func assemble(
         _ bytes: UnsafeRawBufferPointer, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) {
-        _ = try receive(bytes, pausingAfter: .max, into: &events)
+        _ = try assemble(bytes, pausingAfter: .max, into: &events)
     }
 
-    /// Like ``receive(_:into:)``, but stops early when one of these limits is reached:
+    /// Like ``assemble(_:into:)``, but stops early when one of these limits is reached:
     ///
     /// - Decompression has produced more than `inflatedLimit` bytes. This bounds memory when one read contains many
     ///   small frames that decompress to large messages.
@@ -66,7 +66,7 @@ package struct MessageAssembler: ~Copyable {
     /// - At least `inputLimit` bytes of input have been processed.
     ///
     /// - Returns: the number of processed bytes. Handle the events, and call again with the rest.
-    package mutating func receive(
+    package mutating func assemble(
         _ bytes: UnsafeRawBufferPointer, pausingAfter inflatedLimit: Int, inputLimit: Int = .max,
         eventLimit: Int = .max, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) -> Int {

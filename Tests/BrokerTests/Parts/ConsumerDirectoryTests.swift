@@ -75,7 +75,7 @@ private final class Directories {
     /// Delivers the oldest delayed message from one node to another.
     func deliver(from sender: UInt64, to receiver: UInt64) {
         guard let index = delayed.firstIndex(where: { $0.sender == sender && $0.receiver == receiver }) else { return }
-        receive(delayed.remove(at: index).message, on: receiver)
+        deliverMessage(delayed.remove(at: index).message, on: receiver)
     }
 
     /// Delivers messages and closes evicted consumers until nothing is left to do.
@@ -86,7 +86,7 @@ private final class Directories {
         }
     }
 
-    private func receive(_ message: ConsumerMessage, on node: UInt64) {
+    private func deliverMessage(_ message: ConsumerMessage, on node: UInt64) {
         switch message {
         case .inquiry(let key, let inquiry, _): apply(on: node) { $0.inquired(key, inquiry, &$1) }
         case .answer(let key, let number, let peer, let record, let isTaken):
@@ -116,7 +116,7 @@ private final class Directories {
                 evicted.append((id, node))
             case .consumer where isPartitioned: break
             case .consumer(let message) where delaysMessages: delayed.append((message, node, receiver))
-            case .consumer(let message): receive(message, on: receiver)
+            case .consumer(let message): deliverMessage(message, on: receiver)
             default: Issue.record("unexpected message: \(message)")
             }
         }

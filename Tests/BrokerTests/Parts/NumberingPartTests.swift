@@ -17,7 +17,7 @@ struct OrderReportsTests {
     }
 
     /// Receives the report that the issuer's first message is its own.
-    private mutating func receive(from issuer: Partition, after time: Duration) {
+    private mutating func deliverMessage(from issuer: Partition, after time: Duration) {
         var order = ArrivalOrder(from: Cursor())
         order.append(issuer, through: 1)
         orders.append(order, of: room, from: issuer, loop: 0, at: .after(time))
@@ -43,10 +43,10 @@ struct OrderReportsTests {
 
     @Test("are kept for more than an hour, and then forgotten")
     mutating func age() {
-        receive(from: first, after: .zero)
-        receive(from: second, after: .seconds(3_601))
+        deliverMessage(from: first, after: .zero)
+        deliverMessage(from: second, after: .seconds(3_601))
         #expect(cursor(1) == Cursor([first: 1]))
-        receive(from: second, after: .seconds(7_202))
+        deliverMessage(from: second, after: .seconds(7_202))
         #expect(cursor(1) == nil && cursor(1, of: second) == Cursor([second: 1]))
     }
 }

@@ -47,7 +47,7 @@ struct GossipPacketTests {
             for length in packet.indices {
                 var membership = receiver
                 var effects: [MembershipEffect] = []
-                membership.receive(
+                membership.applyPacket(
                     packet[..<length], from: NodeID(rawValue: 1), at: VirtualNetwork.seed, at: now, into: &effects)
                 guard case .malformed? = effects.first, effects.count == 1, membership.members == receiver.members
                 else {
@@ -80,7 +80,8 @@ struct GossipPacketTests {
             }
             var effects: [MembershipEffect] = []
             let now = Self.start + .milliseconds(Int64(round))
-            survivor.receive(packet[...], from: NodeID(rawValue: 1), at: VirtualNetwork.seed, at: now, into: &effects)
+            survivor.applyPacket(
+                packet[...], from: NodeID(rawValue: 1), at: VirtualNetwork.seed, at: now, into: &effects)
             survivor.advance(to: now, into: &effects)
             for effect in effects {
                 switch effect {
@@ -99,7 +100,7 @@ struct GossipPacketTests {
     func version() throws {
         var membership = try Self.membership(2)
         var effects: [MembershipEffect] = []
-        membership.receive(
+        membership.applyPacket(
             [9, 1, 2, 3], from: NodeID(rawValue: 1), at: VirtualNetwork.seed, at: Self.start, into: &effects)
         #expect(effects == [.malformed(.unknownVersion(found: 9, known: 1), from: NodeID(rawValue: 1))])
         #expect(membership.counters.packetsMalformed == 1)
@@ -110,7 +111,7 @@ struct GossipPacketTests {
         var membership = try Self.membership(2)
         var effects: [MembershipEffect] = []
         let packet = [UInt8](repeating: 1, count: 1_201)
-        membership.receive(
+        membership.applyPacket(
             packet[...], from: NodeID(rawValue: 1), at: VirtualNetwork.seed, at: Self.start, into: &effects)
         #expect(effects == [.malformed(.invalid("packet length"), from: NodeID(rawValue: 1))])
     }
@@ -133,11 +134,11 @@ struct GossipPacketTests {
             NodeID(rawValue: 2), boot: Boot(high: 2, low: 0), at: hostPort, at: Self.start, into: &effects)
         var answers: [MembershipEffect] = []
         for packet in Self.packets(effects) {
-            second.receive(packet[...], from: NodeID(rawValue: 1), at: hostPort, at: Self.start, into: &answers)
+            second.applyPacket(packet[...], from: NodeID(rawValue: 1), at: hostPort, at: Self.start, into: &answers)
         }
         #expect(second.members.count == 2)
         for packet in Self.packets(answers) {
-            first.receive(packet[...], from: NodeID(rawValue: 2), at: hostPort, at: Self.start, into: &effects)
+            first.applyPacket(packet[...], from: NodeID(rawValue: 2), at: hostPort, at: Self.start, into: &effects)
         }
         effects = []
         first.advance(to: first.nextDeadline, into: &effects)

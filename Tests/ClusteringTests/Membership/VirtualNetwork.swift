@@ -233,7 +233,7 @@ extension VirtualNetwork {
             guard processes[index].sessions.contains(sender.boot) else {
                 return transmit(.hello(echo: nil), from: index, to: sender.hostPort)
             }
-            act(index) { $0.receive(bytes[...], from: sender.node, at: sender.hostPort, at: $1, into: &$2) }
+            act(index) { $0.applyPacket(bytes[...], from: sender.node, at: sender.hostPort, at: $1, into: &$2) }
         }
     }
 }

@@ -16,7 +16,7 @@ struct DeferredSyncTests {
                 topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
                 into: &batch)
         }
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.write { sequencer, wall, batch in
             for isAwaited in areAwaited {
                 let draft = Draft(
@@ -26,12 +26,12 @@ struct DeferredSyncTests {
             }
         }
         bench.left.sync()
-        bench.settle()
+        bench.runUntilIdle()
         let isDeferred = !areAwaited.contains(true) && versions == .spoken
         #expect(bench.right.sequenced.map(\.isSyncDeferred) == [false, isDeferred, isDeferred])
         #expect(bench.left.replicatedThrough == 0)
         bench.right.sync()
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.left.replicatedThrough == 3)
     }
 }

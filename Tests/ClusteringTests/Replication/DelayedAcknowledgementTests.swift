@@ -13,7 +13,7 @@ struct DelayedAcknowledgementTests {
             _ = $0.create(
                 topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: .init(), at: $1, into: &$2)
         }
-        bench.settle()
+        bench.runUntilIdle()
         let draft = Draft(
             topic: topic, event: "e", key: nil, publisher: "", source: "s", messageID: nil, timeToLive: nil,
             payload: [UInt8](repeating: 49, count: size))

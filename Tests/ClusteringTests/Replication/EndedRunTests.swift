@@ -10,12 +10,12 @@ struct EndedRunTests {
         var bench = LaneBench()
         bench.left.write { sequencer, wall, batch in sequencer.introduce(name: "left", at: wall, into: &batch) }
         bench.right.write { sequencer, wall, batch in sequencer.introduce(name: "right", at: wall, into: &batch) }
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.sync()
         bench.right.sync()
-        bench.settle()
+        bench.runUntilIdle()
         bench.upgradeRight()
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -24,7 +24,7 @@ struct EndedRunTests {
             let now = MonotonicTime.zero + .milliseconds(Int64(time * 1_000))
             bench.left.advance(to: now)
             bench.right.advance(to: now)
-            if isCut { (bench.left.frames, bench.right.frames) = ([], []) } else { bench.settle(at: now) }
+            if isCut { (bench.left.frames, bench.right.frames) = ([], []) } else { bench.runUntilIdle(at: now) }
         }
     }
 
@@ -53,7 +53,7 @@ struct EndedRunTests {
     func unsynced() {
         var bench = restarted()
         bench.right.write { sequencer, wall, batch in sequencer.introduce(name: "right", at: wall, into: &batch) }
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.sync()
         pass(0.25...12, on: &bench)
         #expect(completeRun(of: bench) == nil)

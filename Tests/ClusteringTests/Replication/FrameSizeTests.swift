@@ -66,7 +66,7 @@ struct FrameSizeTests {
         var bench = LaneBench()
         reconnect(&bench)
         createMemoryTopics(kept, on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         let wildcards = try subscribed.map { try TopicFilter($0.text.dropLast(2) + "/+") }
         let changes = [PresenceScope.Kind.member, .responder, .typing].flatMap { presences(there, $0) }
         bench.right.act {
@@ -79,10 +79,10 @@ struct FrameSizeTests {
             $0.interested([InterestChange(loop: 0, id: 8, added: wildcards, removed: [])], in: &$1)
         }
         bench.right.advance(to: .zero + .milliseconds(300))
-        bench.settle()
+        bench.runUntilIdle()
         // Announce everything again, all at once.
         reconnect(&bench)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.left.refused.isEmpty && bench.right.refused.isEmpty)
         #expect(bench.right.confirmed == [7] && bench.left.confirmed == [8])
         #expect(bench.left.replication.presenceCounts.peers == changes.count)
@@ -92,7 +92,7 @@ struct FrameSizeTests {
         // New messages from the left node reach the right one, no matter which frame announced their topic filter.
         for topic in [kept[0], kept[5_000], kept[8_999]] {
             bench.left.write { sequencer, wall, batch in _ = sequencer.publish(draft(topic), at: wall, into: &batch) }
-            bench.settle()
+            bench.runUntilIdle()
             let partition = Partition(origin: bench.left.ledger.origin, generation: 1)
             #expect(bench.right.ledger.highWatermark(of: MemoryPartition(topic: topic, partition: partition)) == 2)
         }
@@ -107,9 +107,9 @@ struct FrameSizeTests {
                 replication.counted(subscribers: Dictionary(uniqueKeysWithValues: topics.map { ($0, 1) }))
             }
             bench.right.advance(to: .zero + .milliseconds(milliseconds))
-            bench.settle()
+            bench.runUntilIdle()
         }
-        bench.settle()
+        bench.runUntilIdle()
         count(topics, at: 300)
         #expect(topics.allSatisfy { bench.left.replication.remoteSubscribers(of: $0) == 1 })
         count([topics[9_999]], at: 600)
@@ -151,14 +151,14 @@ struct FrameSizeTests {
     func oversized() throws {
         let topic = try TopicName("news")
         var bench = LaneBench()
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.write { sequencer, wall, batch in
             _ = sequencer.create(
                 topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
                 into: &batch)
             for bytes in [1, 3 << 20, 1] { _ = sequencer.publish(draft(topic, bytes: bytes), at: wall, into: &batch) }
         }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.left.refused.count == 1 && bench.left.refused.allSatisfy { $0 > 3 << 20 })
         #expect(bench.left.ledger.vector == bench.right.ledger.vector)
     }
@@ -218,7 +218,7 @@ struct FrameSizeTests {
             now = now + .milliseconds(300)
             bench.right.advance(to: now)
             bench.left.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(bench.left.refused.isEmpty && bench.right.refused.isEmpty, "seed \(seed)")
         #expect(bench.right.confirmed == [1, 2, 3, 4], "seed \(seed)")

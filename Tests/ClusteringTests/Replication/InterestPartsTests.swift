@@ -64,7 +64,7 @@ struct InterestUpdatesTests {
     private var topics = PublishedTopics()
     private var settings = ReplicationSettings()
 
-    private mutating func receive(base: UInt64, version: UInt64, add: [String] = [], remove: [String] = []) throws {
+    private mutating func applyChange(base: UInt64, version: UInt64, add: [String] = [], remove: [String] = []) throws {
         updates.append(
             base: base, version: version, added: try add.map { try TopicFilter($0) },
             removed: try remove.map { try TopicFilter($0) }, applied: interest.version)
@@ -77,8 +77,8 @@ struct InterestUpdatesTests {
 
     @Test("are merged, so that a removal cancels an earlier addition")
     mutating func merging() throws {
-        try receive(base: 0, version: 1, add: ["a", "b"])
-        try receive(base: 1, version: 2, add: ["c"], remove: ["a"])
+        try applyChange(base: 0, version: 1, add: ["a", "b"])
+        try applyChange(base: 1, version: 2, add: ["c"], remove: ["a"])
         let found = advance()
         #expect(found == ["b", "c"])
         #expect(interest.version == 2)
@@ -87,8 +87,8 @@ struct InterestUpdatesTests {
 
     @Test("ignore a change that does not follow the latest version")
     mutating func missingVersion() throws {
-        try receive(base: 0, version: 1, add: ["a"])
-        try receive(base: 2, version: 3, add: ["b"])
+        try applyChange(base: 0, version: 1, add: ["a"])
+        try applyChange(base: 2, version: 3, add: ["b"])
         let found = advance()
         #expect(found == ["a"])
         #expect(interest.version == 1)
@@ -98,7 +98,7 @@ struct InterestUpdatesTests {
     mutating func steps() throws {
         settings.interestScanTopics = 2
         for name in ["a", "b", "c"] { try topics.publish(to: name) }
-        try receive(base: 0, version: 1, add: ["#"])
+        try applyChange(base: 0, version: 1, add: ["#"])
         let (first, tooEarly) = (advance(), advance())
         #expect(first == nil && tooEarly == nil)
         #expect(interest.version == 0)

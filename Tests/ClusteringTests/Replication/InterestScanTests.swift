@@ -13,7 +13,7 @@ struct InterestScanTests {
         settings.interestScanTopics = 10
         settings.interestScanInterval = Self.interval
         var bench = LaneBench(settings)
-        bench.settle()
+        bench.runUntilIdle()
         for number in 0..<25 {
             try create("a/\(number)", &bench)
             try publish("a/\(number)", &bench)
@@ -28,7 +28,7 @@ struct InterestScanTests {
                 topic, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(), at: wall,
                 into: &batch)
         }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func publish(_ name: String, _ bench: inout LaneBench) throws {
@@ -37,21 +37,21 @@ struct InterestScanTests {
             topic: topic, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
             payload: [49])
         bench.left.write { _ = $0.publish(draft, at: $1, into: &$2) }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func subscribe(_ text: String, id: UInt64, _ bench: inout LaneBench) throws {
         let filter = try TopicFilter(text)
         let change = InterestChange(loop: 0, id: id, added: [filter], removed: [])
         bench.right.act { $0.interested([change], in: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func run(slices: ClosedRange<Int>, _ bench: inout LaneBench) {
         for slice in slices {
             let now = MonotonicTime.zero + Self.interval * slice
             bench.left.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
     }
 

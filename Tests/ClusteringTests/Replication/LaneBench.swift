@@ -176,7 +176,7 @@ struct LaneBench {
         let frames = left.frames
         left.frames = []
         for (index, frame) in frames.enumerated() where !isLost(index) {
-            right.act(at: now) { [left] in $0.receive(frame, from: left.id, boot: left.boot, in: &$1) }
+            right.act(at: now) { [left] in $0.applyFrame(frame, from: left.id, boot: left.boot, in: &$1) }
         }
     }
 
@@ -184,12 +184,12 @@ struct LaneBench {
         let frames = right.frames
         right.frames = []
         for frame in frames {
-            left.act(at: now) { [right] in $0.receive(frame, from: right.id, boot: right.boot, in: &$1) }
+            left.act(at: now) { [right] in $0.applyFrame(frame, from: right.id, boot: right.boot, in: &$1) }
         }
     }
 
     /// Delivers frames in both directions until none are in flight.
-    mutating func settle(at now: MonotonicTime = .zero) {
+    mutating func runUntilIdle(at now: MonotonicTime = .zero) {
         while !left.frames.isEmpty || !right.frames.isEmpty {
             deliverRight(at: now)
             deliverLeft(at: now)

@@ -19,13 +19,13 @@ struct LaneTests {
 
     private func bench(_ settings: ReplicationSettings = ReplicationSettings()) -> LaneBench {
         var bench = LaneBench(settings)
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.write { [topic] sequencer, wall, batch in
             _ = sequencer.create(
                 topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
                 into: &batch)
         }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -66,11 +66,11 @@ struct LaneTests {
             publish(5, on: &bench.left)
             #expect(bench.left.frames.count == 5)
             bench.deliverRight { $0 == lost }
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.right.ledger.vector[bench.left.ledger.origin, Slot(of: topic)] == UInt64(lost))
             let later = MonotonicTime.zero + .milliseconds(300)
             bench.left.advance(to: later)
-            bench.settle(at: later)
+            bench.runUntilIdle(at: later)
             #expect(vectorsAreEqual(bench), "frame \(lost) was lost")
             #expect(bench.right.replication.counters.recordsReceived == 6)
         }
@@ -81,13 +81,13 @@ struct LaneTests {
         for isPeerFirst in [true, false] {
             var bench = bench()
             publish(3, on: &bench.left)
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.left.replicatedThrough == 0)
             if isPeerFirst { bench.right.sync() } else { bench.left.sync() }
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.left.replicatedThrough == 0)
             if isPeerFirst { bench.left.sync() } else { bench.right.sync() }
-            bench.settle()
+            bench.runUntilIdle()
             #expect(bench.left.replicatedThrough == bench.left.ledger.sequencer.sequence)
         }
     }
@@ -96,7 +96,7 @@ struct LaneTests {
     func early() throws {
         var bench = bench()
         bench.right.sync()
-        bench.settle()
+        bench.runUntilIdle()
         let before = bench.left.ledger.sequencer.sequence
         bench.left.write { [draft = draft()] sequencer, wall, batch in
             for _ in 0..<3 { _ = sequencer.publish(draft, at: wall, into: &batch) }
@@ -117,10 +117,10 @@ struct LaneTests {
         bench.deliverLeft(at: .zero + .milliseconds(300))
         #expect(bench.left.replicatedThrough <= before)
         bench.right.frames = asked
-        bench.settle(at: .zero + .milliseconds(600))
+        bench.runUntilIdle(at: .zero + .milliseconds(600))
         #expect(vectorsAreEqual(bench) && bench.left.replicatedThrough <= before)
         bench.right.sync()
-        bench.settle(at: .zero + .milliseconds(600))
+        bench.runUntilIdle(at: .zero + .milliseconds(600))
         #expect(bench.left.replicatedThrough == bench.left.ledger.sequencer.sequence)
     }
 
@@ -133,7 +133,7 @@ struct LaneTests {
         let lag = try #require(bench.left.replication.lag(of: bench.right.id, at: .zero))
         #expect(lag.unreceivedBytes <= settings.windowBytes + LaneFrame.targetBytes)
         #expect(lag.unreceivedBytes >= settings.windowBytes)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(vectorsAreEqual(bench))
     }
 
@@ -142,12 +142,12 @@ struct LaneTests {
         var bench = bench()
         bench.right.replication.isAccepting = false
         bench.right.advance(to: .zero + .milliseconds(300))
-        bench.settle()
+        bench.runUntilIdle()
         publish(3, on: &bench.left)
         #expect(bench.left.frames.isEmpty)
         bench.right.replication.isAccepting = true
         bench.right.advance(to: .zero + .milliseconds(600))
-        bench.settle()
+        bench.runUntilIdle()
         #expect(vectorsAreEqual(bench))
     }
 
@@ -159,7 +159,7 @@ struct LaneTests {
             let now = MonotonicTime.zero + .milliseconds(300 * step)
             bench.right.advance(to: now)
             bench.left.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
             if step == 1 { publish(3, on: &bench.left) }
         }
         #expect(!vectorsAreEqual(bench))
@@ -168,7 +168,7 @@ struct LaneTests {
         #expect(bench.left.replication.livingPeers.unwritable.isEmpty)
         bench.right.ledger.hasRoom = true
         bench.right.advance(to: .zero + .milliseconds(6_300))
-        bench.settle(at: .zero + .milliseconds(6_300))
+        bench.runUntilIdle(at: .zero + .milliseconds(6_300))
         #expect(vectorsAreEqual(bench))
     }
 
@@ -181,7 +181,7 @@ struct LaneTests {
             let now = MonotonicTime.zero + .milliseconds(300 * step)
             bench.right.advance(to: now)
             bench.left.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(bench.left.replication.livingPeers.unwritable == [bench.right.id])
     }
@@ -192,13 +192,13 @@ struct LaneTests {
         settings.unsyncedBytes = 20_000
         var bench = bench(settings)
         publish(10, size: 10_000, on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(!vectorsAreEqual(bench))
         for round in 1...20 {
             bench.right.sync()
             let now = MonotonicTime.zero + .milliseconds(300 * round)
             bench.right.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(vectorsAreEqual(bench))
     }
@@ -225,7 +225,7 @@ struct LaneTests {
                 .encode()
         }
         left.act {
-            $0.receive(
+            $0.applyFrame(
                 frame(1, 0, [.start(VersionVector(), epoch: Epoch(rawValue: 200))]), from: peer, boot: boot, in: &$1)
         }
         let (purpose, read) = try #require(left.reads.first)
@@ -237,7 +237,7 @@ struct LaneTests {
         }
         let sent = try left.frames.map { try LaneFrame.decode($0) }.filter { $0.sequence > 0 }
         let last = try #require(sent.last)
-        left.act { $0.receive(frame(2, last.sequence, []), from: peer, boot: boot, in: &$1) }
+        left.act { $0.applyFrame(frame(2, last.sequence, []), from: peer, boot: boot, in: &$1) }
         #expect(left.replicatedThrough < records, "only \(sent.count) frames of the chunk were sent")
     }
 
@@ -297,7 +297,7 @@ struct LaneTests {
             }
         }
         #expect(bench.left.replication.counters.framesSent == sent)
-        bench.settle(at: later)
+        bench.runUntilIdle(at: later)
         #expect(vectorsAreEqual(bench) && bench.left.replication.counters.framesSent == sent + 1)
     }
 
@@ -314,7 +314,7 @@ struct LaneTests {
             for frame in bench.left.frames {
                 for case .pulse in try LaneFrame.decode(frame, versions: .spoken).items { pulses += 1 }
             }
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(pulses == 8)
     }
@@ -327,7 +327,7 @@ struct LaneTests {
             let now = MonotonicTime.zero + .milliseconds(Int64(step) * 125)
             bench.left.advance(to: now)
             bench.right.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(bench.left.cycles == 0 && bench.right.cycles == 0)
         #expect(bench.left.outages.isEmpty)
@@ -347,7 +347,7 @@ struct LaneTests {
         var bench = bench()
         bench.right.replication.isAccepting = false
         bench.right.advance(to: .zero + .milliseconds(300))
-        bench.settle()
+        bench.runUntilIdle()
         for round in 0..<100 {
             let filter = try TopicFilter("room/\(round % 7)")
             bench.left.act {
@@ -372,18 +372,18 @@ struct LaneTests {
         let before = bench.right.replication.counters.framesMalformed
         let boot = bench.left.boot
         bench.right.act {
-            $0.receive([9, 9, 9], from: NodeID(rawValue: 1), boot: boot, in: &$1)
+            $0.applyFrame([9, 9, 9], from: NodeID(rawValue: 1), boot: boot, in: &$1)
         }
         #expect(bench.right.replication.counters.framesMalformed == before + 1)
         publish(1, on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(vectorsAreEqual(bench))
     }
 
     @Test("to a peer with the previous wire version carries messages both ways in that version")
     func adjacentVersion() throws {
         var bench = LaneBench(rightVersions: WireVersions(2...2))
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.write { [topic] sequencer, wall, batch in
             _ = sequencer.create(
                 topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
@@ -391,11 +391,11 @@ struct LaneTests {
         }
         let old = WireVersions(2...2)
         #expect(try bench.left.frames.allSatisfy { try LaneFrame.decode($0, versions: old).version == 2 })
-        bench.settle()
+        bench.runUntilIdle()
         publish(3, on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         publish(3, on: &bench.right)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(vectorsAreEqual(bench))
         #expect(bench.left.replication.lag(of: bench.right.id, at: .zero)?.version == 2)
         #expect(bench.left.replication.counters.framesMalformed + bench.right.replication.counters.framesMalformed == 0)
@@ -404,7 +404,7 @@ struct LaneTests {
     @Test("stops before a member removal that an old peer cannot read, reports that once, and resumes after an upgrade")
     func removalToOldPeer() {
         var bench = LaneBench(rightVersions: WireVersions(2...2))
-        bench.settle()
+        bench.runUntilIdle()
         func remove(_ bench: inout LaneBench) {
             bench.left.write { sequencer, wall, batch in
                 sequencer.remove(
@@ -412,14 +412,14 @@ struct LaneTests {
             }
         }
         remove(&bench)
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.advance(to: .zero + .milliseconds(300))
-        bench.settle(at: .zero + .milliseconds(300))
+        bench.runUntilIdle(at: .zero + .milliseconds(300))
         #expect(bench.right.ledger.registry.departed.isEmpty && !vectorsAreEqual(bench))
         #expect(bench.left.outdated.count == 1 && bench.left.outdated[0] == (bench.right.id, 2))
         #expect(bench.right.replication.counters.framesMalformed == 0)
         bench.upgradeRight()
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.right.ledger.registry.departed.keys.sorted() == [NodeID(rawValue: 7)])
     }
 
@@ -428,7 +428,7 @@ struct LaneTests {
         var bench = bench()
         bench.left.sync()
         bench.right.sync()
-        bench.settle()
+        bench.runUntilIdle()
         let before = bench.left.replicatedThrough
         bench.left.write { sequencer, wall, batch in
             sequencer.introduce(name: "one", at: wall, into: &batch)

@@ -14,13 +14,13 @@ struct MemoryTopicTests {
     /// Two nodes with a memory topic that has no messages yet.
     private func bench(_ settings: ReplicationSettings) -> LaneBench {
         var bench = LaneBench(settings)
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.write { [topic] sequencer, wall, batch in
             _ = sequencer.create(
                 topic, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(), at: wall,
                 into: &batch)
         }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -33,7 +33,7 @@ struct MemoryTopicTests {
         let head = HighWatermark(topic: topic, partition: place(bench).partition, offset: offset)
         let frame = LaneFrame(sequence: 0, received: 0, durable: 0, credit: 1 << 20, items: [.highWatermarks([head])])
         bench.right.act { [left = bench.left] in
-            $0.receive(frame.encode(), from: left.id, boot: left.boot, in: &$1)
+            $0.applyFrame(frame.encode(), from: left.id, boot: left.boot, in: &$1)
         }
     }
 
@@ -76,7 +76,7 @@ struct MemoryTopicTests {
                 time: HybridTime(milliseconds: 1_000, counter: UInt16(offset)), seen: 0, body: .message(message))
             let frame = LaneFrame(sequence: 0, received: 0, durable: 0, credit: 1 << 20, items: [.record(record)])
             bench.right.act { [left = bench.left] in
-                $0.receive(frame.encode(), from: left.id, boot: left.boot, in: &$1)
+                $0.applyFrame(frame.encode(), from: left.id, boot: left.boot, in: &$1)
             }
         }
         let kept = bench.right.replication.earlyBytes(of: bench.left.id)

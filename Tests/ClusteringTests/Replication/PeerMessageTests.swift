@@ -11,7 +11,7 @@ struct PeerMessageTests {
         let (left, right) = (bench.left.id, bench.right.id)
         bench.left.act { $0.reachable(right, true, in: &$1) }
         bench.right.act { $0.reachable(left, true, in: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -39,7 +39,7 @@ struct PeerMessageTests {
             let now = MonotonicTime.zero + .milliseconds(300 * round)
             bench.left.advance(to: now)
             bench.right.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(bench.right.peerMessages == (0..<100).map { "\($0)" } && bench.left.lost.isEmpty)
     }
@@ -79,7 +79,7 @@ struct PeerMessageTests {
             bench.left.act { $0.route(message, in: &$1) }
         }
         #expect(bench.left.lost.suffix(2).map { String(decoding: $0.bytes, as: UTF8.self) } == ["a", "b"])
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.right.peerMessages.last == "stop")
     }
 
@@ -94,7 +94,7 @@ struct PeerMessageTests {
                 $0.route(Envelope(to: right, loop: 0, from: 0, series: series, Array(text.utf8)), in: &$1)
             }
         }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } == ["too large"])
         #expect(bench.right.peerMessages == ["first", "ok"])
     }
@@ -114,7 +114,7 @@ struct PeerMessageTests {
         for isReachable in [false, true] { bench.left.act { $0.reachable(right, isReachable, in: &$1) } }
         route("last", series: 1)
         route("ok", series: 2)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.right.peerMessages.filter { $0.utf8.count < 10 } == ["ok"])
     }
 
@@ -150,7 +150,7 @@ struct PeerMessageTests {
             $0.confirmAnnouncements(loop: 0, id: 7, in: &$1)
         }
         #expect(bench.left.confirmed.isEmpty)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.left.confirmed == [7] && bench.right.shifts.map(\.key.connection) == ["a"])
         // Id 8 is confirmed at once, because nothing new was announced. Id 9 is confirmed when the only peer becomes
         // unreachable.
@@ -197,7 +197,7 @@ struct PeerMessageTests {
             bench.left.act {
                 $0.announced(changes, in: &$1)
             }
-            bench.settle()
+            bench.runUntilIdle()
         }
         #expect(bench.right.replication.counters.framesMalformed == 0)
         #expect(bench.right.replication.members(of: room).map(\.connection).sorted() == ["a", "b", "c"])
@@ -216,7 +216,7 @@ struct PeerMessageTests {
             bench.right.advance(to: now)
             if losingRight { bench.left.frames = [] }
             if losingLeft { bench.right.frames = [] }
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
     }
 
@@ -262,7 +262,7 @@ struct PeerMessageTests {
         bench.right.act {
             $0.announced(changes, in: &$1)
         }
-        bench.settle()
+        bench.runUntilIdle()
         bench.left.act { [self] in
             $0.route(envelope("work", to: right, returnPolicy: .unconfirmed), in: &$1)
         }

@@ -23,7 +23,7 @@ struct PresenceTests {
         let (left, right) = (bench.left.id, bench.right.id)
         bench.left.act { $0.reachable(right, true, in: &$1) }
         bench.right.act { $0.reachable(left, true, in: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -45,12 +45,12 @@ struct PresenceTests {
         var bench = bench()
         announce([.set(key("a"), entry("ann")), .set(key("b"), entry("bob"))], on: &bench.left)
         announce([.set(key("c"), entry("cid"))], on: &bench.right)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(told(&bench.left) == ["joined a 1", "joined b 2", "joined c 3"])
         #expect(told(&bench.right) == ["joined c 1", "joined a 2", "joined b 3"])
         announce([.set(key("a"), entry("ann", state: "1")), .remove(key("b")), .remove(key("b"))], on: &bench.left)
         announce([.set(key("c"), entry("cid"))], on: &bench.right)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(told(&bench.left) == ["updated a 3", "left b 2"])
         #expect(told(&bench.right) == ["updated a 3", "left b 2"])
         #expect(names(bench.left) == ["a=ann", "c=cid"] && names(bench.right) == names(bench.left))
@@ -60,7 +60,7 @@ struct PresenceTests {
     func verdict() {
         var bench = bench()
         announce((0..<1_000).map { .set(key("a\($0)"), entry("ann")) }, on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         bench.right.shifts = []
         let left = bench.left.id
         bench.right.act { $0.reachable(left, false, in: &$1) }
@@ -69,14 +69,14 @@ struct PresenceTests {
         // Announcements from a node that is considered dead are ignored. Otherwise nothing would ever remove them,
         // because a death is reported only once.
         announce([.set(key("late"), entry("late"))], on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         #expect(names(bench.right).isEmpty)
         bench.right.act { $0.reachable(left, true, in: &$1) }
         for round in 1...8 {
             let now = MonotonicTime.zero + .milliseconds(300 * round)
             bench.left.advance(to: now)
             bench.right.advance(to: now)
-            bench.settle(at: now)
+            bench.runUntilIdle(at: now)
         }
         #expect(names(bench.right) == names(bench.left) && names(bench.right).count == 1_001)
     }
@@ -85,7 +85,7 @@ struct PresenceTests {
     func reboot() {
         var bench = bench()
         announce([.set(key("a"), entry("ann"))], on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         bench.right.shifts = []
         let left = bench.left.id
         bench.right.act { $0.opened(left, boot: Boot(high: 9, low: 9), in: &$1) }
@@ -96,7 +96,7 @@ struct PresenceTests {
     func many() {
         var bench = bench()
         announce([.set(key("first"), entry("ann"))], on: &bench.left)
-        bench.settle()
+        bench.runUntilIdle()
         let right = bench.right.id
         bench.left.act { $0.reachable(right, false, in: &$1) }
         for round in 0..<40_000 {
@@ -105,7 +105,7 @@ struct PresenceTests {
         announce([.set(key("last"), entry("bob"))], on: &bench.left)
         bench.left.act { $0.reachable(right, true, in: &$1) }
         bench.left.advance(to: .zero + .milliseconds(300))
-        bench.settle(at: .zero + .milliseconds(300))
+        bench.runUntilIdle(at: .zero + .milliseconds(300))
         #expect(names(bench.right) == ["first=ann", "last=bob"])
     }
 }

@@ -20,7 +20,7 @@ struct PresenceVersionTests {
         create(on: third)
         catchUp(&bench.left)
         if knowsTopic { catchUp(&bench.right) }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -55,7 +55,7 @@ struct PresenceVersionTests {
     /// Announces changes on the left node, and delivers them.
     private func announce(_ changes: PresenceChange..., on bench: inout LaneBench) {
         bench.left.act { $0.announced(changes, in: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
     }
 
     private func told(_ end: inout LaneEnd) -> [String] {

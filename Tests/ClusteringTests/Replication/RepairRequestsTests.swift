@@ -41,15 +41,15 @@ struct RepairRequestsTests {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
         let holders = [second, third]
-        func settle() -> [RepairOutcome] {
+        func removeCompleted() -> [RepairOutcome] {
             requests.removeCompleted(holders: holders, reachable: holders, timeout: timeout, at: .zero).map(\.outcome)
         }
         for holder in holders {
-            #expect(settle().isEmpty)
+            #expect(removeCompleted().isEmpty)
             _ = requests.next(for: holder, at: .zero)
             requests.answered(run(1...3), by: holder)
         }
-        #expect(settle() == [.answered] && requests.isEmpty)
+        #expect(removeCompleted() == [.answered] && requests.isEmpty)
     }
 
     @Test("are reported once as unavailable while a peer that may have the records is unreachable")

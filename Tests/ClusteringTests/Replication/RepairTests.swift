@@ -26,7 +26,7 @@ struct RepairTests {
                         timeToLive: nil, payload: Array("\(number)".utf8)), at: wall, into: &batch)
             }
         }
-        bench.settle()
+        bench.runUntilIdle()
         return bench
     }
 
@@ -52,12 +52,12 @@ struct RepairTests {
         let held = bench.right.ledger.vector
         bench.right.act { $0.repair([lost], in: &$1) }
         #expect(bench.right.resolved.isEmpty)
-        bench.settle()
+        bench.runUntilIdle()
         let (purpose, read) = try #require(bench.left.reads.last)
         #expect(purpose == .repair(bench.right.id, boot: bench.right.boot) && read.run == lost)
         let chunk = JournalChunk(items: [.record(record(bench, 2))], next: 9, isAtEnd: true, needsSnapshot: false)
         bench.left.act { $0.chunk(chunk, for: purpose, in: &$1) }
-        bench.settle()
+        bench.runUntilIdle()
         #expect(bench.right.recovered.map(\.position) == [2])
         #expect(bench.right.resolved.map(\.run) == [lost] && bench.right.resolved.map(\.outcome) == [.answered])
         #expect(bench.right.ledger.vector == held && bench.right.replication.repairRequestCount == 0)

@@ -66,7 +66,7 @@ struct BodyCacheTests {
             let plainSize = plain.reduce(0) { $0 + $1.buffer.readableBytes }
             #expect(pieces.reduce(0) { $0 + $1.uncompressedSize } == plainSize)
             var events: [MessageEvent] = []
-            _ = try frame.withUnsafeReadableBytes { try assembler.receive($0, pausingAfter: .max, into: &events) }
+            _ = try frame.withUnsafeReadableBytes { try assembler.assemble($0, pausingAfter: .max, into: &events) }
             #expect(events == [.binary(head + text + tail)])
         }
     }

@@ -23,7 +23,7 @@ struct FrameStreamTests {
         while position < bytes.count {
             let end = min(bytes.count, position + max(1, pieces[number % pieces.count]))
             let isTaken = Array(bytes[position..<end]).withUnsafeBytes { piece in
-                stream.receive(piece, wants: { wants($1) }, frame: { frames.append(Array($0)) })
+                stream.extractFrames(piece, wants: { wants($1) }, frame: { frames.append(Array($0)) })
             }
             guard isTaken else { return (frames, false, kept) }
             kept = max(kept, stream.keptBytes)

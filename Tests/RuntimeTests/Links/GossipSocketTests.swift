@@ -19,7 +19,7 @@ private struct TestGossip {
         let recorder = events
         identity = LinkSample.identity(node, boot: boot, cluster: cluster)
         socket = try GossipSocket(identity: identity, keys: keys, listen: hostPort, settings: settings) {
-            recorder.receive($0)
+            recorder.record($0)
         }
     }
 

@@ -21,7 +21,7 @@ final class LinkRecorder<Event: Sendable>: Sendable {
     private let wakeup = LinkWakeup()
 
     /// Adds a batch. Pass this method as the receiver.
-    func receive(_ batch: [Event]) {
+    func record(_ batch: [Event]) {
         events.withLock { $0 += batch }
         wakeup.wake()
     }
@@ -137,7 +137,7 @@ struct TestBus {
         identity = LinkSample.identity(node, boot: boot, cluster: cluster)
         self.hostPort = hostPort ?? HostPort(host: "127.0.0.1", port: LinkPort.take())
         bus = try NanomsgBus(identity: identity, keys: keys, listen: self.hostPort, settings: settings) { batch in
-            recorder.receive(batch)
+            recorder.record(batch)
             if batch.contains(where: { if case .frame = $0 { true } else { false } }) { gate?.pass() }
         }
     }

@@ -38,7 +38,7 @@ struct ControlDriverTests {
         try await driver.inspect { _, _ in }
         let isBlocked = LinkRecorder<Bool>()
         group.next().execute {
-            isBlocked.receive([true])
+            isBlocked.record([true])
             gate.pass()
         }
         let outcome = Result {
@@ -61,8 +61,8 @@ struct ControlDriverTests {
     @Test("processes small frames without its loop, and still wakes the loop for later inputs")
     func direct() async throws {
         try await withBlockedLoop { driver, host, gate in
-            driver.receive([frame(1), frame(2)])
-            driver.receive([frame(3)])
+            driver.applyOrPost([frame(1), frame(2)])
+            driver.applyOrPost([frame(3)])
             #expect(host.delivered.all == [1, 2, 3])
             driver.post(frame(4))
             gate.open()
@@ -73,8 +73,8 @@ struct ControlDriverTests {
     @Test("leaves a large frame to its loop, and lets no later frame overtake it")
     func order() async throws {
         try await withBlockedLoop { driver, host, gate in
-            driver.receive([frame(1, size: ControlDriver.directReceiveLimit)])
-            driver.receive([frame(2)])
+            driver.applyOrPost([frame(1, size: ControlDriver.directReceiveLimit)])
+            driver.applyOrPost([frame(2)])
             #expect(host.delivered.all.isEmpty)
             gate.open()
             let delivered = try host.delivered.await("both frames are processed") { $0.count == 2 ? $0 : nil }
@@ -90,7 +90,7 @@ private final class RecordingHost: ControlPlaneHost {
 
     init(bus: NanomsgBus) { self.bus = bus }
 
-    func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) { delivered.receive([bytes[0]]) }
+    func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) { delivered.record([bytes[0]]) }
     func removeMembers(_ nodes: Set<NodeID>) {}
     func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void) {}
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void) {}

@@ -28,7 +28,7 @@ package final class Front {
 
     func peersChanged(_ peers: LivingPeers) { for loop in loops { loop.peersChanged(peers) } }
 
-    func receive(_ peerMessage: PeerMessage, loop: Int) { loops[loop].receive(peerMessage) }
+    func deliver(_ peerMessage: PeerMessage, loop: Int) { loops[loop].deliver(peerMessage) }
 
     func lost(_ peerMessage: PeerMessage, loop: Int) { loops[loop].lost(peerMessage) }
 

@@ -41,7 +41,7 @@ final class VirtualConnection {
     /// Sends the requests that the protocol handler makes automatically at the start.
     func start() {
         let requests = conversation.initialRequests()
-        if !requests.isEmpty { loop?.afterEffects { $0.receive(requests, from: self.id) } }
+        if !requests.isEmpty { loop?.afterEffects { $0.submit(requests, from: self.id) } }
     }
 
     /// Sends a text from the client to the node.
@@ -51,7 +51,7 @@ final class VirtualConnection {
         world.at(arrival) { [weak self] in
             guard let self, isOpen, let loop else { return }
             if let translator {
-                loop.receive(translator.requests(for: Array(text.utf8)), from: id)
+                loop.submit(translator.requests(for: Array(text.utf8)), from: id)
             } else {
                 perform(conversation.steps(for: Array(text.utf8)))
             }
@@ -77,7 +77,7 @@ final class VirtualConnection {
         if let translator {
             for text in translator.encode(reply, to: reference) { deliver(text) }
             let more = translator.requestsAfterReply()
-            if !more.isEmpty { loop?.afterEffects { $0.receive(more, from: self.id) } }
+            if !more.isEmpty { loop?.afterEffects { $0.submit(more, from: self.id) } }
         } else {
             perform(conversation.steps(for: reply, to: reference))
         }
@@ -115,12 +115,12 @@ final class VirtualConnection {
                     guard let self, isOpen else { return }
                     perform(conversation.stepsWhenDue())
                 }
-            case .request(let request): loop?.afterEffects { if self.isOpen { $0.receive([request], from: self.id) } }
+            case .request(let request): loop?.afterEffects { if self.isOpen { $0.submit([request], from: self.id) } }
             case .open(let branch, let form):
                 loop?.afterEffects { if self.isOpen { self.branches[branch] = ($0.open(branch, of: self), form) } }
             case .requestOn(let branch, let request):
                 loop?.afterEffects {
-                    if let session = self.branches[branch]?.session { $0.receive([request], from: session) }
+                    if let session = self.branches[branch]?.session { $0.submit([request], from: session) }
                 }
             case .end(let branch):
                 loop?.afterEffects {

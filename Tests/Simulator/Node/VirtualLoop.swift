@@ -104,7 +104,7 @@ final class VirtualLoop {
         }
     }
 
-    func receive(_ requests: [Request], from connection: ConnectionID) {
+    func submit(_ requests: [Request], from connection: ConnectionID) {
         submit(requests, of: connection, arrival: .max)
         deliver()
     }
@@ -171,7 +171,7 @@ final class VirtualLoop {
         }
     }
 
-    func receive(_ peerMessage: PeerMessage) {
+    func deliver(_ peerMessage: PeerMessage) {
         if peerMessage.skipsWaitingInputs {
             return afterEffects { $0.shard.route(peerMessage, at: $0.now, into: &$0.effects) }
         }

@@ -11,7 +11,7 @@ extension VirtualProcess {
     }
 
     /// Handles a packet from the network.
-    func receive(_ packet: VirtualLinks.Packet, _ channel: VirtualNetwork.Channel, from peer: Int, boot peerBoot: Boot)
+    func deliver(_ packet: VirtualLinks.Packet, _ channel: VirtualNetwork.Channel, from peer: Int, boot peerBoot: Boot)
     {
         switch (packet, channel) {
         case (.hello(let echo), .bus): takeBusHello(echo, from: peer, boot: peerBoot)
@@ -24,7 +24,7 @@ extension VirtualProcess {
             guard target == boot else { return }
             guard links.gossip[peer] == peerBoot else { return greet(peer, .gossip) }
             let (sender, hostPort) = (id(of: peer), VirtualLinks.hostPort(of: peer))
-            updateMembership { $0.receive(bytes[...], from: sender, at: hostPort, at: $1, into: &$2) }
+            updateMembership { $0.applyPacket(bytes[...], from: sender, at: hostPort, at: $1, into: &$2) }
         }
     }
 

@@ -120,7 +120,7 @@ package final class VirtualProcess {
 
     /// Sends a peer message to an event loop of any node, encoded as in the real node.
     func send(_ peerMessage: PeerMessage, to peer: NodeID, loop: Int, from sender: Int) {
-        if peer == node.id { return front?.receive(peerMessage, loop: loop) ?? () }
+        if peer == node.id { return front?.deliver(peerMessage, loop: loop) ?? () }
         post(
             .peerMessage(
                 Envelope(
@@ -236,7 +236,7 @@ package final class VirtualProcess {
                 precondition(world.hasFaultyPeer, "seed \(world.seed): \(peer) sent a peer message that cannot be read")
                 return
             }
-            front?.receive(peerMessage, loop: loop)
+            front?.deliver(peerMessage, loop: loop)
         case .peerMessageReturned(let envelope):
             guard let peerMessage = try? PeerMessage(envelope.bytes) else {
                 preconditionFailure("seed \(world.seed): a peer message that cannot be read came back")

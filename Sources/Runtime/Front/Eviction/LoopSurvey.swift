@@ -66,15 +66,17 @@ struct LoopSurvey {
     /// Sleeps for at least `pause`, and collects late answers meanwhile.
     mutating func sleep(for pause: Duration) {
         let end = LinkClock.now() + pause
-        while !isStopped, LinkClock.now() < max(end, releaseEnd) { receive(until: max(end, releaseEnd)) }
+        while !isStopped, LinkClock.now() < max(end, releaseEnd) { collectAnswers(until: max(end, releaseEnd)) }
     }
 
     private mutating func wait(for loops: [Int]) {
         let end = LinkClock.now() + Self.timeout
-        while !isStopped, loops.contains(where: { unanswered[$0] > 0 }), LinkClock.now() < end { receive(until: end) }
+        while !isStopped, loops.contains(where: { unanswered[$0] > 0 }), LinkClock.now() < end {
+            collectAnswers(until: end)
+        }
     }
 
-    private mutating func receive(until deadline: MonotonicTime) {
+    private mutating func collectAnswers(until deadline: MonotonicTime) {
         for event in mailbox.drain(until: deadline) {
             switch event {
             case .estimated(let loop, let candidates):

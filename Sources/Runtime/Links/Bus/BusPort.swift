@@ -133,7 +133,7 @@ final class BusPort {
         let count = recv(connection.descriptor, &buffer, buffer.count, 0)
         guard count > 0 else { return count < 0 && (errno == EAGAIN || errno == EINTR) }
         return buffer.withUnsafeBytes { bytes in
-            connection.stream.receive(
+            connection.stream.extractFrames(
                 UnsafeRawBufferPointer(rebasing: bytes[..<count]), wants: wants, frame: { frame($0, connection) })
         }
     }

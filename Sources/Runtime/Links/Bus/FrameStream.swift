@@ -36,7 +36,7 @@ package struct FrameStream {
     /// - Parameter wants: returns true to buffer an incomplete frame, or false to skip it. It receives the start of the
     ///   frame (at least 64 bytes) and the frame's full length.
     /// - Returns: false if the connection must be closed, because the header is wrong or a frame is too long.
-    package mutating func receive(
+    package mutating func extractFrames(
         _ bytes: UnsafeRawBufferPointer, wants: (UnsafeRawBufferPointer, Int) -> Bool,
         frame: (UnsafeRawBufferPointer) -> Void
     ) -> Bool {
