@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// A trace started by an operator who is connected to this loop. It collects the reports from the loops of all nodes.
@@ -35,7 +36,7 @@ struct Trace {
     /// The subscribers that the nodes have reported to this trace, by node and connection.
     private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]
     /// The newest messages, and the nodes that they have reached.
-    private(set) var messages: [Journey] = []
+    private(set) var messages: Deque<Journey> = []
     private var waiting: [TraceEvent] = []
     private var leftOut: UInt64 = 0
     /// Whether the operator's client can receive more events.

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The queries of one event loop's clients. Each connection can run a few queries at once. Further queries are queued.
@@ -25,7 +26,7 @@ package struct RunningQueries {
     private struct Client {
         /// The connection's running queries, oldest first.
         var running: [QueryID] = []
-        var waiting: [Waiting] = []
+        var waiting: Deque<Waiting> = []
     }
 
     package init(settings: ShardSettings) { self.settings = settings }
@@ -113,7 +114,7 @@ package struct RunningQueries {
 
     /// Removes and returns the waiting queries with this request id.
     package mutating func removeWaiting(_ name: [UInt8], of connection: ConnectionID) -> [Waiting] {
-        let removed = clients[connection]?.waiting.filter { $0.reference.id == name } ?? []
+        let removed: [Waiting] = clients[connection]?.waiting.filter { $0.reference.id == name } ?? []
         clients[connection]?.waiting.removeAll { $0.reference.id == name }
         forgetIdle(connection)
         return removed

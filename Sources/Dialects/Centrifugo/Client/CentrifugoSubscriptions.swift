@@ -1,4 +1,5 @@
 import Broker
+import DequeModule
 import Model
 
 /// The subscriptions of one connection.
@@ -135,12 +136,12 @@ struct CentrifugoSubscriptions {
 struct CentrifugoBacklog {
     /// The waiting commands, keyed by the topic whose `subscribe` they wait for. The key is nil for commands that wait
     /// for `connect`, or for a turn on the event loop.
-    private var commands: [TopicName?: [CentrifugoCommand]] = [:]
+    private var commands: [TopicName?: Deque<CentrifugoCommand>] = [:]
     private var count = 0
     private(set) var bytes = 0
     /// The topics for which a `subscribe` may have finished. The commands that wait for these topics may now be ready
     /// to run.
-    private var released: [TopicName] = []
+    private var released: Deque<TopicName> = []
 
     /// The limits for the number and total size of waiting commands. A client that exceeds either limit is
     /// disconnected.
@@ -159,7 +160,7 @@ struct CentrifugoBacklog {
     mutating func removeServerSubscribes(to channel: CentrifugoChannel) {
         let keys: [TopicName?] = [nil, channel.topic]
         for key in keys {
-            var kept: [CentrifugoCommand] = []
+            var kept: Deque<CentrifugoCommand> = []
             for command in commands[key] ?? [] {
                 if case .inChannel(let name, .serverSubscribe) = command.action,
                     name.utf8.elementsEqual(channel.name.utf8)
