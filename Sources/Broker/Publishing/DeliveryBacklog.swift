@@ -10,7 +10,7 @@ import Model
 /// fit in a mailbox.
 ///
 /// Some work must wait until certain records are delivered; see ``Prerequisite`` and ``WaitingInputs``.
-struct DeliveryBacklog {
+package struct DeliveryBacklog {
     /// Large messages take more work to deliver, so their receivers count more towards `receiversPerStep`. Each
     /// receiver counts as one, plus one for every 4 KiB of the message.
     private static let bytesPerReceiver = 4_096
@@ -29,32 +29,32 @@ struct DeliveryBacklog {
     /// ``Turn`` ends.
     var receiversPerUrgentTurn: Int { max(receiversPerStep, 16_384) }
 
-    private(set) var records: [Sequenced] = []
+    package private(set) var records: [Sequenced] = []
     /// The index of the first record that is not delivered yet.
-    private(set) var start = 0
+    package private(set) var start = 0
     /// Whether records were left in the mailbox at the last refill.
     private(set) var hasMoreInMailbox = false
 
-    init(receiversPerStep: Int) { self.receiversPerStep = max(1, receiversPerStep) }
+    package init(receiversPerStep: Int) { self.receiversPerStep = max(1, receiversPerStep) }
 
-    var isEmpty: Bool { records.isEmpty }
+    package var isEmpty: Bool { records.isEmpty }
 
     /// Whether undelivered records remain in the backlog, or were left in the mailbox at the last refill.
-    var isBehind: Bool { !isEmpty || hasMoreInMailbox }
+    package var isBehind: Bool { !isEmpty || hasMoreInMailbox }
 
     /// Stores records from the mailbox. The backlog must be empty.
-    mutating func fill(with mail: (batch: [Sequenced], hasMore: Bool)) {
+    package mutating func fill(with mail: (batch: [Sequenced], hasMore: Bool)) {
         (records, start, hasMoreInMailbox) = (mail.batch, 0, mail.hasMore)
     }
 
     /// Adds records behind those in the backlog. `batch` must hold everything that was still in the mailbox.
-    mutating func append(restOfMailbox batch: [Sequenced]) {
+    package mutating func append(restOfMailbox batch: [Sequenced]) {
         records += batch
         hasMoreInMailbox = false
     }
 
     /// Notes that the records before `index` are delivered.
-    mutating func advance(to index: Int) {
+    package mutating func advance(to index: Int) {
         if index < records.count { start = index } else { (records, start) = ([], 0) }
     }
 }

@@ -1,12 +1,12 @@
 import Model
 
 /// Checks a publish against the limits and the client's permissions.
-final class PublishValidator {
+package final class PublishValidator {
     private let context: ShardContext
     private let authorizer: Authorizer
     private let topicHandler: TopicHandler
 
-    init(context: ShardContext, authorizer: Authorizer, topicHandler: TopicHandler) {
+    package init(context: ShardContext, authorizer: Authorizer, topicHandler: TopicHandler) {
         self.context = context
         self.authorizer = authorizer
         self.topicHandler = topicHandler
@@ -15,7 +15,7 @@ final class PublishValidator {
     /// Returns the reason why a publish is refused; nil if it is accepted.
     ///
     /// - Parameter known: the message's topic, if the caller has looked it up already.
-    func check(
+    package func check(
         _ publish: Command.Publish, to known: TopicIndex? = nil, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = authorizer.admitRequest(sessionIndex, at: turn.now) { return refusal }

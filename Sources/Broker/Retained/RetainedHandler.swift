@@ -1,12 +1,12 @@
 import Model
 
 /// Stores, deletes and looks up retained messages. They are rows of the table `$retained`.
-final class RetainedHandler {
+package final class RetainedHandler {
     private let context: ShardContext
     private let authorizer: Authorizer
     private let reads: ReadScheduler
 
-    init(context: ShardContext, authorizer: Authorizer, reads: ReadScheduler) {
+    package init(context: ShardContext, authorizer: Authorizer, reads: ReadScheduler) {
         self.context = context
         self.authorizer = authorizer
         self.reads = reads

@@ -4,7 +4,7 @@ import Model
 ///
 /// This handler does not apply a change itself. It writes a record of the change to the ledger. ``TopicUpdater``
 /// applies the change when that record is delivered.
-final class TopicHandler {
+package final class TopicHandler {
     private let context: ShardContext
     private let authorizer: Authorizer
     private let acknowledger: Acknowledger
@@ -15,7 +15,7 @@ final class TopicHandler {
     /// token, and a whole token has at most this length.
     private static let ownerLimit = 16_384
 
-    init(
+    package init(
         context: ShardContext, authorizer: Authorizer, acknowledger: Acknowledger, reads: ReadScheduler,
         retained: RetainedHandler
     ) {

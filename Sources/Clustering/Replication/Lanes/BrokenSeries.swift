@@ -2,16 +2,20 @@
 /// (``Envelope/series``). It is broken if one part could not be sent.
 ///
 /// Only recent series are kept, because a series no longer matters once its request has ended.
-struct BrokenSeries {
+package struct BrokenSeries {
     /// At least this many series are remembered.
-    private static let limit = 16_384
+    package static let limit = 16_384
 
     private var newer: Set<Int> = []
     private var older: Set<Int> = []
 
-    func contains(_ series: Int) -> Bool { newer.contains(series) || older.contains(series) }
+    package init() {}
 
-    mutating func insert(_ series: Int) {
+    /// Whether a part of this series could not be sent.
+    package func contains(_ series: Int) -> Bool { newer.contains(series) || older.contains(series) }
+
+    /// Marks a series as broken. This may forget the oldest series.
+    package mutating func insert(_ series: Int) {
         newer.insert(series)
         if newer.count >= Self.limit { older = exchange(&newer, with: []) }
     }
