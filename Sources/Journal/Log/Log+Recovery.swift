@@ -34,6 +34,8 @@ struct Recovery {
     var missing: Set<UInt64> = []
     /// The salt at the start of each segment, by the segment's first local sequence number.
     private(set) var salts: [UInt64: BatchSalt] = [:]
+    /// The table of each row that was read since old versions were last dropped.
+    var recentRows: [TopicGeneration] = []
     /// The error for a record that has a correct checksum but could not be decoded.
     var refusal: FormatError?
     let now: WallTime?

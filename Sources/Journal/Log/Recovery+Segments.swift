@@ -168,8 +168,21 @@ extension Recovery {
             readThrough = sequence
             recovered.records += 1
             addRecentMessage(record)
+            if let message = record.message, message.row != nil { countRow(message) }
         }
         pending.removeAll(keepingCapacity: true)
+    }
+
+    /// Recovery drops the old versions of rows each time it has read this many rows.
+    private static let rowsPerCleanup = 20_000
+
+    /// Drops old versions of rows from time to time, because the disk can hold far more of them than the memory can.
+    /// Their replacements count as durable: recovery syncs all that it has read before the log can delete a file.
+    private mutating func countRow(_ row: Message) {
+        recentRows.append(TopicGeneration(name: row.topic, generation: row.generation))
+        guard recentRows.count >= Self.rowsPerCleanup else { return }
+        for table in Set(recentRows) { log.dropOldRows(of: table, replacedThrough: readThrough) }
+        recentRows.removeAll(keepingCapacity: true)
     }
 
     /// If the record is a message with an id, adds it to the recent messages so that later duplicates are recognized.

@@ -49,6 +49,16 @@ struct TableTests {
         #expect(page.cursor == Cursor([Origin.first.partition: 5, Origin.second.partition: 1]))
     }
 
+    @Test("drops old versions while it recovers, so that they need not all fit in memory")
+    mutating func recoveryMemory() throws {
+        var log = try table()
+        try log.store((1...45_000).map { author.row("busy", $0, payload: "\($0)") })
+        log = try Log.open(storage).log
+        #expect(log.statistics(of: .news, generation: 1, at: .at(2_000)).messages < 20_000)
+        let page = try log.follow()
+        #expect(payloads(page) == ["2", "4", "null", "45000"] && page.gaps.isEmpty)
+    }
+
     @Test("counts the last values of deleted rows as cache memory")
     mutating func former() throws {
         var settings = LogSettings()

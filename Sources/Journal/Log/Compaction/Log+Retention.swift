@@ -78,10 +78,15 @@ extension Log {
             topics[key]?.expire(at: now) { expired.add($0) }
             markDead(expired)
             topics[key]?.pruneDuplicates()
-            for entry in topics[key]!.dropSuperseded(durable: durableThrough) { markDead(entry) }
+            dropOldRows(of: key, replacedThrough: durableThrough)
         }
         done.forgotten = forgetEpochs(at: now)
         return done
+    }
+
+    /// Drops the old versions of a table's rows, if their replacements have a local sequence number up to `sequence`.
+    mutating func dropOldRows(of table: TopicGeneration, replacedThrough sequence: UInt64) {
+        for entry in topics[table]?.dropSuperseded(durable: sequence) ?? [] { markDead(entry) }
     }
 
     /// Removes old epochs from the indexes. An epoch is one lifetime of a node's process. It is removed when all of
