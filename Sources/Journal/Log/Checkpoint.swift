@@ -33,7 +33,7 @@ struct Checkpoint: Sendable {
     /// The encoder writes the oldest version that can hold the content, so older builds can read the file until the
     /// cluster uses a newer feature.
     static let version: UInt8 = 5
-    private static let magic: [UInt8] = Array("ROOSTCHK".utf8)
+    fileprivate static let magic: [UInt8] = Array("ROOSTCHK".utf8)
 
     static func name(of sequence: UInt64) -> String { "checkpoint-\(hexadecimal(sequence, digits: 16)).roost" }
 
@@ -45,7 +45,7 @@ struct Checkpoint: Sendable {
         return registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
     }
 
-    func encode() -> [UInt8] {
+    func encode() -> EncodedCheckpoint {
         var writer = ByteWriter(reservingCapacity: 4_096)
         let version = lowestVersion
         writer.varint(lastSequence)
@@ -55,14 +55,8 @@ struct Checkpoint: Sendable {
             into: &writer, withDepartures: version > 1, withSchedules: version > 2, withPurges: version > 3)
         vector.encode(into: &writer)
         writer.varint(UInt64(heads.count))
-        for head in heads {
-            writer.string(head.topic.text)
-            writer.origin(head.partition.origin)
-            writer.varint(UInt64(head.partition.generation))
-            writer.varint(head.offset)
-            writer.varint(head.droppedThrough)
-            writer.u64(head.time.rawValue)
-        }
+        let beforeHeads = writer.bytes
+        writer = ByteWriter()
         writer.varint(UInt64(forgotten.count))
         for (node, epoch) in forgotten.sorted(by: { $0.key < $1.key }) {
             writer.origin(Origin(node: node, epoch: epoch))
@@ -72,7 +66,7 @@ struct Checkpoint: Sendable {
             writer.origin(origin)
             writer.u64(time.rawValue)
         }
-        return ChecksummedFile.seal(writer.bytes, magic: Self.magic, version: version)
+        return EncodedCheckpoint(version: version, beforeHeads: beforeHeads, heads: heads, afterHeads: writer.bytes)
     }
 
     static func decode(_ bytes: [UInt8]) throws(FormatError) -> Checkpoint {
@@ -106,17 +100,68 @@ struct Checkpoint: Sendable {
     }
 }
 
-/// The format of a small file that is always written as a whole. A header precedes the content: a magic number (8
+/// A checkpoint that is ready to be written, on any thread.
+///
+/// The heads are encoded only while the file is written. Each repeats the name of its topic, so all of them together
+/// could take a large share of the node's memory.
+struct EncodedCheckpoint: Sendable {
+    /// The heads are written in chunks of about this many bytes.
+    private static let chunkSize = 256 << 10
+
+    fileprivate let version: UInt8
+    fileprivate let beforeHeads: [UInt8]
+    fileprivate let heads: [Checkpoint.Head]
+    fileprivate let afterHeads: [UInt8]
+
+    /// Writes and syncs the file, atomically.
+    func write(to name: String, in storage: any Storage) throws(StorageError) {
+        // The header comes first and describes the whole content, so the heads are encoded twice.
+        var (length, checksum) = (0, UInt32(0))
+        try forEachChunk { chunk in
+            length += chunk.count
+            checksum = chunk.withUnsafeBytes { CRC32C.checksum($0, after: checksum) }
+        }
+        let header = ChecksummedFile.header(
+            magic: Checkpoint.magic, version: version, length: length, checksum: checksum)
+        try ChecksummedFile.replace(name, in: storage) { draft throws(StorageError) in
+            try storage.append(header, to: draft)
+            try forEachChunk { chunk throws(StorageError) in try storage.append(chunk, to: draft) }
+        }
+    }
+
+    private func forEachChunk(_ body: ([UInt8]) throws(StorageError) -> Void) throws(StorageError) {
+        try body(beforeHeads)
+        var writer = ByteWriter()
+        for head in heads {
+            writer.string(head.topic.text)
+            writer.origin(head.partition.origin)
+            writer.varint(UInt64(head.partition.generation))
+            writer.varint(head.offset)
+            writer.varint(head.droppedThrough)
+            writer.u64(head.time.rawValue)
+            guard writer.bytes.count >= Self.chunkSize else { continue }
+            try body(writer.bytes)
+            writer.truncate(to: 0)
+        }
+        try body(writer.bytes + afterHeads)
+    }
+}
+
+/// The format of a file that is always written as a whole. A header precedes the content: a magic number (8
 /// bytes), the format version, the content's length and the content's CRC.
 enum ChecksummedFile {
     private static let headerSize = 24
 
     static func seal(_ content: [UInt8], magic: [UInt8], version: UInt8) -> [UInt8] {
+        header(magic: magic, version: version, length: content.count, checksum: CRC32C.checksum(content)) + content
+    }
+
+    fileprivate static func header(magic: [UInt8], version: UInt8, length: Int, checksum: UInt32) -> [UInt8] {
         var bytes = magic
         bytes.append(integer: UInt32(version))
-        bytes.append(integer: UInt64(content.count))
-        bytes.append(integer: CRC32C.checksum(content))
-        return bytes + content
+        bytes.append(integer: UInt64(length))
+        bytes.append(integer: checksum)
+        return bytes
     }
 
     static func open(_ bytes: [UInt8], magic: [UInt8], version: UInt8) throws(FormatError) -> ArraySlice<UInt8> {
@@ -143,10 +188,17 @@ enum ChecksummedFile {
 
     /// Replaces a file atomically: after a crash, either the old or the new content is there.
     static func replace(_ name: String, with bytes: [UInt8], in storage: any Storage) throws(StorageError) {
+        try replace(name, in: storage) { draft throws(StorageError) in try storage.append(bytes, to: draft) }
+    }
+
+    /// Replaces a file atomically. `fill` gets the name of a temporary file, and appends the new content to it.
+    fileprivate static func replace(
+        _ name: String, in storage: any Storage, fill: (String) throws(StorageError) -> Void
+    ) throws(StorageError) {
         let draft = name + ".part"
         do { try storage.create(draft) } catch StorageError.exists { try storage.truncate(draft, to: 0) }
         do {
-            try storage.append(bytes, to: draft)
+            try fill(draft)
             try storage.sync(draft)
         } catch {
             do { try storage.remove(draft) } catch {}

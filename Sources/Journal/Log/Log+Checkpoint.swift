@@ -6,8 +6,8 @@ extension Log {
     /// The log is synced first. Otherwise a crash could lose records that the checkpoint lists as stored.
     package mutating func writeCheckpoint() throws(StorageError) {
         try syncNow()
-        let (name, bytes) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
-        try withReserve { log throws(StorageError) in try ChecksummedFile.replace(name, with: bytes, in: log.storage) }
+        let (name, content) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
+        try withReserve { log throws(StorageError) in try content.write(to: name, in: log.storage) }
         try adoptCheckpoint(name, of: appendedThrough)
     }
 

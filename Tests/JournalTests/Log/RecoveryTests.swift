@@ -165,6 +165,16 @@ struct RecoveryTests {
         #expect(try Log.open(storage).recovered.registry == log.registry)
     }
 
+    @Test("reads a checkpoint that was written in several chunks")
+    mutating func largeCheckpoint() throws {
+        var log = try Log.open(storage).log
+        let topics = (0..<3_000).map { TopicName.topic(String(repeating: "x", count: 240) + "\($0)") }
+        try log.store(topics.flatMap { [author.creation($0), author.message(topic: $0)] })
+        try log.writeCheckpoint()
+        let recovered = try Log.open(MemoryStorage(storage.contents.filter { $0.key != segment })).recovered
+        #expect(recovered.damagedFiles.isEmpty && Set(recovered.heads.keys) == Set(topics))
+    }
+
     @Test("ignores a damaged checkpoint, and reports it")
     mutating func damagedCheckpoint() throws {
         var log = try Log.open(storage).log

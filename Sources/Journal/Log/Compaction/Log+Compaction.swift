@@ -92,7 +92,7 @@ extension Log {
             rewriting: sparse.map { SegmentRewriting(of: segments[$0], live: liveSequences(in: $0), durable: durable) })
     }
 
-    private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
+    private func syncedCheckpoint() -> (SyncTicket, String, EncodedCheckpoint) {
         // Do not use `nextSync()` here. It clears `isDirectoryDirty`, so the next regular sync would skip the
         // directory. If that sync ran before the checkpoint's sync, it would report new files as durable too early.
         let sync = syncTicket()
