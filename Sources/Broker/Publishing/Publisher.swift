@@ -87,7 +87,7 @@ final class Publisher {
         if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
             draft = draft.with(governingTopics: ScheduleReport.audience(of: draft.payload)?.topics)
         }
-        let heldBytes = row == nil ? 0 : draft.size + entry.reference.pendingBytes
+        let heldBytes = row == nil ? 0 : draft.memorySize + entry.reference.pendingBytes
         let hasRoom = row == nil || rowDeletions.hasRoom(for: draft, heldBytes: heldBytes)
         if let refusal = hasRoom ? retained.retain(draft) : .rateLimited { return batch.refuse(entry, refusal) }
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))

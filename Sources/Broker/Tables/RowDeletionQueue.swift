@@ -18,7 +18,7 @@ struct RowDeletionQueue {
         case reading(ReadID)
     }
 
-    /// The maximum number of queued publishes, and their maximum total payload size in bytes.
+    /// The maximum number of queued publishes, and the maximum memory of their contents in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
     /// Limits the number of concurrent reads. A deletion reads its row only when it is among the first `readLimit`
     /// items in the queue.
@@ -37,7 +37,7 @@ struct RowDeletionQueue {
 
     mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
         items.append(Item(draft: draft, entry: entry, state: draft.endsRow ? .unread : .ready))
-        byteCount += draft.size
+        byteCount += draft.memorySize
     }
 
     /// The queue index and row key of the next deletion that may read its row's last value from the log. Nil if there
@@ -74,7 +74,7 @@ struct RowDeletionQueue {
     mutating func removeReady() -> [(draft: Draft, entry: PublishBatch.Entry)] {
         let ready = items.prefix { $0.state == .ready }.map { (draft: $0.draft, entry: $0.entry) }
         items.removeFirst(ready.count)
-        byteCount -= ready.reduce(0) { $0 + $1.draft.size }
+        byteCount -= ready.reduce(0) { $0 + $1.draft.memorySize }
         return ready
     }
 }

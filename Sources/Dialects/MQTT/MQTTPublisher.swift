@@ -164,7 +164,7 @@ struct MQTTPublisher {
     }
 
     private static func size(of action: Action) -> Int {
-        if case .publish(let command, _) = action { command.payload.count + command.headers.byteCount } else { 0 }
+        if case .publish(let command, _) = action { command.payload.count + command.headers.memorySize } else { 0 }
     }
 
     private mutating func sendAnswers(_ turn: inout MQTTTurn) {

@@ -53,7 +53,7 @@ package final class MessageMetadata: Equatable, Sendable {
     /// The maximum number of headers in a message.
     package static let headerLimit = 256
     /// The approximate memory use of a header in addition to its text, in bytes.
-    private static let headerOverhead = 64
+    fileprivate static let headerOverhead = 64
 
     /// The approximate memory that the headers use, in bytes.
     package var headerMemorySize: Int { headerBytes + headers.count * Self.headerOverhead }
@@ -120,4 +120,7 @@ package final class MessageMetadata: Equatable, Sendable {
 extension [MessageHeader] {
     /// The size of all names and values in bytes.
     package var byteCount: Int { reduce(0) { $0 + $1.name.utf8.count + $1.value.count } }
+
+    /// The approximate memory that the headers use, in bytes.
+    package var memorySize: Int { byteCount + count * MessageMetadata.headerOverhead }
 }

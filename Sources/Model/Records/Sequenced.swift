@@ -147,6 +147,13 @@ package final class Draft: Sendable {
     /// The size of the payload and the headers in bytes.
     package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }
 
+    /// The approximate memory that the payload, the headers and a row's new readers use, in bytes.
+    package var memorySize: Int {
+        var bytes = payload.count + (metadata?.headerMemorySize ?? 0)
+        if case .changed(let readers?)? = row?.readers { bytes += readers.memorySize }
+        return bytes
+    }
+
     /// Whether the message deletes a table row.
     package var endsRow: Bool { row != nil && payload == Message.null }
 }

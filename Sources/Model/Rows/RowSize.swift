@@ -24,7 +24,7 @@ extension [String] {
 }
 
 extension RowReaders {
-    fileprivate var memorySize: Int { users.memorySize + groups.memorySize }
+    var memorySize: Int { users.memorySize + groups.memorySize }
 }
 
 extension RowVersion {

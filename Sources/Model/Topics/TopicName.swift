@@ -195,6 +195,9 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     /// Whether the filter has `+` or `#`. This is much faster than comparing ``exact`` with nil, which copies the name.
     package var hasWildcard: Bool { !levels.isEmpty }
 
+    /// The approximate memory that the filter's text and levels use, in bytes.
+    package var memorySize: Int { text.utf8.count + levels.count * MemoryLayout<TopicLevel>.stride }
+
     /// The topic name, if the filter has no wildcard.
     package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text, normalForm: normalForm) : nil }
 

@@ -42,6 +42,20 @@ struct RowDeletionsTests {
         #expect(turn.effects.count == 1_024 && !deletions.isBlocking(table))
     }
 
+    @Test("count the memory of short headers, not just their text")
+    func shortHeaders() {
+        var deletions = RowDeletions(readBytes: 1_000)
+        let headers = [MessageHeader](repeating: MessageHeader(name: "", value: [0x31]), count: 256)
+        let draft = Draft(
+            topic: table, event: "", key: "a", publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: Message.null, row: write(Message.null, to: table).row,
+            metadata: MessageMetadata(contentType: .json, headers: headers))
+        let entry = PublishBatch.Entry(
+            connection: .number(1), reference: .named("a"), topic: table, acknowledgement: .accepted)
+        for _ in 0..<600 { deletions.append(draft, entry) }
+        #expect(!deletions.hasRoom(for: draft, heldBytes: 100))
+    }
+
     /// Starts the reads that are possible, and returns them.
     private func startReads(of table: TopicName, in deletions: inout RowDeletions, _ turn: inout Turn) -> [Read] {
         let earlier = turn.effects.count

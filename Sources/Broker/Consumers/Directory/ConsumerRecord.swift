@@ -20,11 +20,11 @@ package enum ConsumerKey: Hashable, Sendable {
 
     var isWildcardGroup: Bool { if case .group(let filter, _) = self { filter.exact == nil } else { false } }
 
-    /// The size of the key's names in bytes.
-    var size: Int {
+    /// The approximate memory that the key's names use, in bytes.
+    var memorySize: Int {
         switch self {
         case .exclusive(let user, let name): user.count + name.count
-        case .group(let filter, let name): filter.text.utf8.count + name.count
+        case .group(let filter, let name): filter.memorySize + name.count
         }
     }
 }
@@ -104,7 +104,7 @@ package struct ConsumerSnapshot: Sendable {
     /// The approximate memory use of a group's key in addition to its text, in bytes.
     private static let groupOverhead = 128
 
-    fileprivate var memorySize: Int { groups.reduce(progress.count) { $0 + Self.groupOverhead + $1.size } }
+    fileprivate var memorySize: Int { groups.reduce(progress.count) { $0 + Self.groupOverhead + $1.memorySize } }
 }
 
 /// A last will that has passed all checks. Any node can publish it.
@@ -122,7 +122,7 @@ package struct StoredWill: Sendable {
 
     fileprivate var memorySize: Int {
         let names = [draft.topic.text, draft.event, draft.key ?? "", draft.publisher].reduce(0) { $0 + $1.utf8.count }
-        return draft.payload.count + (draft.metadata?.headerMemorySize ?? 0) + names + Self.idBytes
+        return draft.memorySize + names + Self.idBytes
     }
 
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.

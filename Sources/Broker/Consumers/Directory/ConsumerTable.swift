@@ -36,7 +36,7 @@ struct ConsumerTable {
 
         mutating func add(_ record: ConsumerRecord, times factor: Int) {
             count += factor
-            bytes += factor * (record.key.size + record.memorySize)
+            bytes += factor * (record.key.memorySize + record.memorySize)
         }
     }
 
