@@ -164,3 +164,18 @@ def test_a_token_cannot_claim_the_group_that_marks_anonymous_topics(tmp_path, co
         visitor.create("own", permission=127 << 7 | 127 << 14)
         with pytest.raises(Refused, match="PERMISSION_DENIED"):
             mallory.history("own")
+
+
+def test_anonymous_clients_do_not_own_the_schedules_from_before_authentication_was_enabled(tmp_path):
+    with Cluster(1) as cluster:
+        node = cluster[0]
+        with live(node) as client:
+            client.create("payroll")
+        schedule = {"name": "pay", "interval": 3_600_000, "publish": {"topic": "payroll", "message": "secret"}}
+        path = "/api/v1/schedules/" + node.call("POST", "/api/v1/schedules", schedule)[1]["data"]["id"]
+        node.stop()
+        node.flags += auth_flags(tmp_path, "anonymous: user\n")
+        node.start()
+        assert node.call("GET", "/api/v1/schedules")[1]["data"]["schedules"] == []
+        assert node.call("DELETE", path)[0] == 404
+        assert node.call("DELETE", path, None, token("root", ["admin"]))[0] == 200

@@ -112,6 +112,9 @@ extension RESTEndpoint {
         if isAdmin { return services.schedules() }
         var visible: [Schedule] = []
         for schedule in services.schedules() where schedule.creator.user == principal.user {
+            // While authentication is off, every client is an anonymous admin. The schedules from that time must not
+            // belong to the anonymous clients of a node that checks tokens.
+            if principal.isAnonymous, schedule.creator.roles.contains(AccessPolicy.admin) { continue }
             // A token can be limited to certain topics. In that case, hide a schedule if the token does not permit its
             // action.
             if principal.narrowing != nil, await refusal(of: schedule, to: principal, context) != nil { continue }
