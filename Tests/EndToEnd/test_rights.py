@@ -1,6 +1,7 @@
 """Tests that users gain no permissions through unusual names, unusual tokens, or derived topics such as those for dead
 letters."""
 
+import urllib.parse
 import urllib.request
 
 import pytest
@@ -179,3 +180,13 @@ def test_anonymous_clients_do_not_own_the_schedules_from_before_authentication_w
         assert node.call("GET", "/api/v1/schedules")[1]["data"]["schedules"] == []
         assert node.call("DELETE", path)[0] == 404
         assert node.call("DELETE", path, None, token("root", ["admin"]))[0] == 200
+
+
+def test_a_retried_dead_letter_does_not_carry_the_name_of_the_admin(guarded, topic):
+    with live(guarded, token("eve", ["user"])) as eve:
+        eve.create(topic)
+        eve.subscribe(topic, group="mine", ack=True, ackTimeout=100)
+        eve.publish(topic, "make eve an admin")
+        path = "/api/v1/dead-letters/" + urllib.parse.quote(topic, safe="")
+        eventually("the job is retried", lambda: guarded.call("POST", path)[1].get("data", {}).get("published"))
+        assert [message["user"] for message in eve.history(topic)] == ["eve", "$retry"]

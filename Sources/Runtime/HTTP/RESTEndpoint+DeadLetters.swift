@@ -11,6 +11,9 @@ extension RESTEndpoint {
     /// How many dead letters are republished and synced to disk in one batch. The value stays well below the limit on
     /// pending requests per session.
     private static let batchSize = 50
+    /// The user name in a retried message. With the caller's name, any publisher could let its own message fail, and
+    /// have it delivered in the name of the admin who retries it.
+    private static let retryPublisher = "$retry"
 
     func retryDeadLetters(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
@@ -101,6 +104,7 @@ extension RESTEndpoint {
         publish.event = view["event"]?.string ?? publish.event
         try publish.setContent(data, encoding: view["encoding"], headers: view["headers"])
         publish.key = message.key
+        publish.publisher = retryPublisher
         publish.acknowledgement = .stored
         if deduplicates {
             publish.messageID = "again/\(MessageIdentifier.text(letter.record.origin, letter.record.time))"
