@@ -1,13 +1,14 @@
 """Tests that users gain no permissions through unusual names, unusual tokens, or derived topics such as those for dead
 letters."""
 
+import json
 import urllib.parse
 import urllib.request
 
 import pytest
 
 from cluster import LIMIT, Cluster, eventually
-from live import Refused, live
+from live import Refused, connect, live
 from test_requests import ask, next_request
 from tokens import auth_flags, token
 
@@ -190,3 +191,15 @@ def test_a_retried_dead_letter_does_not_carry_the_name_of_the_admin(guarded, top
         path = "/api/v1/dead-letters/" + urllib.parse.quote(topic, safe="")
         eventually("the job is retried", lambda: guarded.call("POST", path)[1].get("data", {}).get("published"))
         assert [message["user"] for message in eve.history(topic)] == ["eve", "$retry"]
+
+
+def test_protocols_that_cannot_set_readers_refuse_a_private_row(guarded, topic):
+    row = {"topic": topic, "key": "k", "message": "secret", "readers": {"users": ["root"]}}
+    with live(guarded, guarded.token) as root:
+        root.create(topic, kind="table")
+        status, body = guarded.call("POST", "/api/v1/schedules", {"name": "n", "interval": 1_000, "publish": row})
+        assert status == 400 and "readers" in str(body)
+        with connect(f"{guarded.url}/api/v1/stream?token={guarded.token}", open_timeout=LIMIT) as stream:
+            stream.send(json.dumps({"type": "publish", "payload": row}))
+            assert "readers" in stream.recv(LIMIT)
+        assert root.history(topic) == []

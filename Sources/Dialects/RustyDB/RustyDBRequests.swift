@@ -65,6 +65,9 @@ enum RustyDBRequests {
         guard let message = payload["message"] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
         }
+        guard payload["readers"]?.isNull ?? true else {
+            throw .invalidMessage("this protocol cannot set \"readers\"; write private rows at /live or with REST")
+        }
         var publish = Command.Publish(
             topic: try LiveAttributes.topic(topic), payload: Array(message.bytes),
             event: try attributes.string("event") ?? "new-message", key: try attributes.string("key"),

@@ -60,6 +60,9 @@ enum ScheduleReading {
             guard let message = view["message"] else {
                 throw .invalidMessage("\"message\" is missing in \"publish\"; it may be any JSON value")
             }
+            guard view["readers"]?.isNull ?? true else {
+                throw .invalidMessage("a schedule cannot set \"readers\"; write the row with its readers first")
+            }
             return .publish(
                 topic: try RequestReading.topicName(topic), payload: Array(message.bytes),
                 event: try RequestReading.string(view, "event") ?? "new-message",
