@@ -1,12 +1,13 @@
 """A small node refuses new topics, table rows and messages before they fill its memory."""
 
 import json
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
+from crowd import closed
 from live import Refused, live
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -89,6 +90,30 @@ def test_a_page_of_history_counts_the_memory_of_headers_and_readers(node, kind):
             eve.publish("eve", number, key=str(number), ack="stored", **extra)
         assert 0 < len(eve.ask("history", topicName="eve", limit=1_000)["messages"]) < 100
         assert [message["offset"] for message in eve.history("eve")] == list(range(1, 201))
+
+
+def fragment_heap(wires, size):
+    """Subscribes with filters of about `size` bytes, and keeps only every eighth subscription."""
+    names = [f"{size}/{number}/+" for number in range(2_000_000 // size)]
+    for wire in wires:
+        for number, name in enumerate(names):
+            wire.say("subscribe", topicName=name, filters={"a": str(number).rjust(size - 80)})
+        wire.say("list-topic", id="subscribed")
+        wire.answer("subscribed")
+    for wire in wires:
+        wire.say("unsubscribe", topicName=[name for number, name in enumerate(names) if number % 8])
+        wire.say("list-topic", id="unsubscribed")
+        wire.answer("unsubscribed")
+
+
+@pytest.mark.parametrize("node", [48 * MEBIBYTE], indirect=True)
+def test_a_fragmented_heap_counts_as_used_memory(node):
+    with ExitStack() as stack:
+        wires = [stack.enter_context(closing(Wire(node, token=EVE))) for _ in range(6)]
+        with suppress(OSError, AssertionError):  # the node may close the connections before the end
+            for size in 3_584, 2_560, 1_792, 1_280, 896:
+                fragment_heap(wires, size)
+        eventually("the node has closed a connection", lambda: closed(node, "memory") > 0)
 
 
 def accepts(client, topic):

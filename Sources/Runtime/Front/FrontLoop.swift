@@ -102,7 +102,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
-        bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: ProcessHeap.allocatedBytes) }
+        bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: ProcessHeap.activeBytes) }
         reads = LoopReads(memory: settings.memoryLimit.map { $0 / start.location.loops })
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger

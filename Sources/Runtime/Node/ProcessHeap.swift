@@ -26,13 +26,16 @@ package enum ProcessHeap {
         write(true, to: "background_thread")
     }
 
-    /// The bytes that are allocated and not freed yet. Measuring them is slow.
+    /// The total size of the pages that hold allocated blocks, in bytes. Measuring it is slow.
+    ///
+    /// This includes the free space in those pages. That space cannot be returned to the system, and only blocks of the
+    /// same size can reuse it. If it did not count, a client could fill the memory by fragmenting the heap.
     ///
     /// Returns `Int.max` if jemalloc was built without statistics.
-    package static func allocatedBytes() -> Int {
+    package static func activeBytes() -> Int {
         // jemalloc caches its statistics. Writing to its `epoch` setting refreshes them.
         write(UInt64(1), to: "epoch")
-        return read(Int.self, from: "stats.allocated") ?? .max
+        return read(Int.self, from: "stats.active") ?? .max
     }
 
     /// Returns all free pages to the operating system now.

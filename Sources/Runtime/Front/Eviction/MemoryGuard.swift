@@ -62,11 +62,11 @@ package struct MemoryGuard: Sendable {
 
     /// Returns free heap pages to the operating system.
     ///
-    /// - Returns: the number of bytes still in use. Free memory that the allocator keeps is not counted, because the
-    ///   node can reuse it.
+    /// - Returns: the number of bytes still in use. Free pages that the allocator keeps are not counted, because the
+    ///   node can reuse them.
     private static func trimHeap() -> Int {
         ProcessHeap.releaseFreePages()
-        return min(Int(clamping: ProcessUsage.memory), ProcessHeap.allocatedBytes())
+        return min(Int(clamping: ProcessUsage.memory), ProcessHeap.activeBytes())
     }
 }
 
