@@ -161,7 +161,8 @@ extension Ledger {
     /// By default, a mailbox has no size limit.
     package var isMailboxFilling: Bool { false }
 
-    /// Does nothing by default. Only a ledger that reports a backlog of topic changes needs the count.
+    /// Does nothing by default. A ledger needs the count only if it estimates how long the event loop will take to
+    /// apply pending topic changes.
     package func setWildcardCount(_ count: Int) {}
 
     /// The default for ledgers that defer no work.

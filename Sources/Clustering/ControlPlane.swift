@@ -61,7 +61,7 @@ package struct ControlPlane {
         /// Whether the disk accepts records.
         case accepting(Bool)
         /// The node is about to leave the cluster permanently. Normally, a node stops as soon as it learns that it was
-        /// removed from the cluster. A node that is leaving keeps running.
+        /// removed from the cluster. After this input, the node expects its removal and keeps running.
         case leaving
         /// The node's departure is cancelled.
         case staying
@@ -197,8 +197,8 @@ package struct ControlPlane {
         effects.append(.removeMembers(isOwn ? others.union([membership.local.id]) : others))
     }
 
-    /// Converts the effects of membership to effects of the control plane. Also tells replication which members have
-    /// changed.
+    /// Converts each ``MembershipEffect`` to the control plane's own effects. Also tells `Replication` which members
+    /// have changed.
     private mutating func apply(
         _ changes: [MembershipEffect], in turn: inout ReplicationTurn, into effects: inout [Effect]
     ) {

@@ -8,8 +8,8 @@ package enum RegistryLag: Hashable, Sendable {
     case connecting
     /// A living peer has registry records that this node lacks. `progress` changes whenever more records arrive.
     case fetching(progress: UInt64)
-    /// This node has the metadata of all the living peers that it knows, but there may be more peers. It is still
-    /// waiting to hear from a cluster member or from a configured join address.
+    /// This node has the metadata from every live peer found so far, but there may be more peers. At least one cluster
+    /// member or configured join address has not answered yet.
     case unknownPeers
     case caughtUp
 }

@@ -60,8 +60,8 @@ package protocol Dialect: AnyObject {
     var tracksSubscriptions: Bool { get }
 
     /// The approximate size in bytes of the requests and replies that this handler holds. A node that is short of
-    /// memory uses this size to choose which connections to close. There is no default, so that no protocol can
-    /// forget to report its memory.
+    /// memory uses this size to choose which connections to close. The property has no default implementation, which
+    /// forces every handler to report its memory.
     var heldBytes: Int { get }
 
     /// Whether the handler has buffered client input that it has not translated yet. MQTT does this with the packets

@@ -46,10 +46,9 @@ package struct BranchID: Hashable, Comparable, Sendable {
         self.rawValue = rawValue
     }
 
-    /// Returns the next id that is not in use. The check is needed because ids wrap around, and a very old branch may
-    /// still be open.
+    /// Returns the next free id. Ids wrap around, so this method must skip the ids of old branches that are still open.
     ///
-    /// - Parameter isUsed: must be true for at most ``limit`` ids.
+    /// - Parameter isUsed: returns whether an id is taken. At most ``limit`` ids may be taken.
     package func next(skipping isUsed: (BranchID) -> Bool) -> BranchID {
         var next = self
         repeat { next = BranchID(rawValue: next.rawValue &+ 1) } while isUsed(next)

@@ -5,7 +5,7 @@ import Broker
 /// They are cheap to send, but most need a reply, so a client could use them to keep the node busy. To prevent that,
 /// they count towards the rate limit, and the connection yields to other connections after a few hundred of them.
 package struct NoOpMessages {
-    /// How many of these messages a connection handles before it yields to other connections.
+    /// How many no-op messages, such as pings, a connection handles before it yields to other connections.
     package static let turnLimit = 256
 
     private var count = 0
@@ -33,10 +33,10 @@ package struct NoOpMessages {
         if !hasRequest { noteWithoutRequest() }
     }
 
-    /// Counts the no-ops in a binary message from the client.
+    /// Counts the no-ops (input that gives the broker no work, such as pings) in a client's binary message.
     ///
-    /// Ignores a message that has bytes but produces no `steps`, because it may be the first part of a packet. MQTT.js,
-    /// for example, splits one packet into several messages.
+    /// A non-empty message that produces no `steps` is not counted, because it may be the first part of a packet.
+    /// MQTT.js, for example, splits one packet into several messages.
     package mutating func note(_ steps: [DialectStep], forBinaryOf size: Int) {
         if size == 0 || !steps.isEmpty { note(steps) }
     }

@@ -8,7 +8,8 @@ package struct JSONFields: RandomAccessCollection, Sendable {
 
     /// Where the values are in the text.
     private struct Positions {
-        // These are vectors because Swift 6.3 copies the whole struct for each access to an `InlineArray`.
+        // SIMD vectors serve as fixed-size arrays here. `InlineArray` is slower, because Swift 6.3 copies the whole
+        // struct on each access to one.
         var starts = SIMD16<UInt32>.zero
         var ends = SIMD16<UInt32>.zero
         /// One bit for each key, set if the object has the key.
@@ -104,10 +105,11 @@ package struct JSONFields: RandomAccessCollection, Sendable {
         return isParsed
     }
 
-    /// Validates the object at the scanner's position, and finds `names` in it. Also throws if one of them occurs twice,
-    /// or if any key has escapes.
+    /// Validates the object at the scanner's position, and finds the keys listed in `names`. Throws if the object is
+    /// invalid, if a listed key occurs twice, or if any key contains an escape sequence.
     ///
-    /// - Parameter scanValue: may validate the value of the name with the given index, and returns whether it did.
+    /// - Parameter scanValue: lets the caller scan a value itself. It gets the key's index in `names`, or nil for an
+    ///   unlisted key. If it returns false, this method scans the value.
     @inline(__always)
     private static func find(
         _ names: [StaticString], _ scanner: inout JSONScanner, depth: Int, into positions: inout Positions,
@@ -116,7 +118,8 @@ package struct JSONFields: RandomAccessCollection, Sendable {
         try scanner.object(depth: depth) { (scanner, range) throws(JSONError) in
             let key = UnsafeBufferPointer(start: scanner.base + range.lowerBound, count: range.count)
             let (index, start) = (index(of: key, in: names), scanner.position)
-            // A key with escapes could be another spelling of one of the names.
+            // Give up if a key contains an escape sequence. This method compares raw bytes, so it would not notice that
+            // `\u0069d` is the key `id`.
             guard index != nil || !key.contains(ASCII.backslash) else {
                 throw .unexpected(byte: ASCII.backslash, offset: range.lowerBound, expected: .key)
             }

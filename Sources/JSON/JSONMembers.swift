@@ -102,7 +102,8 @@ package struct JSONMembers: Sendable {
 }
 
 extension JSONView {
-    /// The number of commas and opening brackets outside strings. Equal values have the same number.
+    /// The number of commas and opening brackets outside strings. Two JSON values can be equal only if their counts are
+    /// equal.
     fileprivate var punctuationCount: Int {
         guard kind == .array || kind == .object else { return 0 }
         var count = 0

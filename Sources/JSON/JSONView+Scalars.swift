@@ -88,7 +88,8 @@ extension JSONView {
         var result: [UInt8] = []
         result.reserveCapacity(content.count)
         appendUnescaped(content, to: &result)
-        // An escape can shrink from six bytes to one. Drop the spare capacity, because memory limits do not count it.
+        // `result` can be much shorter than its capacity: `\u0041` has six bytes, but decodes to one. Return a copy
+        // without the spare capacity, because the memory limits would not account for that space.
         return result.withUnsafeBufferPointer { ArraySlice($0) }
     }
 

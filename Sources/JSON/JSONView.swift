@@ -60,7 +60,7 @@ package struct JSONView: Sendable {
     /// The value exactly as it was sent.
     package var bytes: ArraySlice<UInt8> { text[range] }
 
-    /// A copy of ``bytes``, which does not keep the whole text in memory.
+    /// A copy of ``bytes``. Unlike that slice, the copy does not keep the whole JSON text in memory.
     package var copiedBytes: [UInt8] {
         text.withUnsafeBufferPointer { Array(UnsafeBufferPointer(rebasing: $0[range])) }
     }

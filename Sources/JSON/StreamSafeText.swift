@@ -3,7 +3,7 @@ extension String {
     /// name of up to 255 bytes is never changed.
     private static var combiningMarkLimit: Int { 128 }
 
-    /// Texts of up to this many bytes are too short for ``streamSafe`` to change them.
+    /// ``streamSafe`` never changes a text of this many bytes or fewer.
     static var alwaysStreamSafeBytes: Int { 2 * combiningMarkLimit }
 
     /// A copy of the text without very long sequences of combining marks. Such sequences are split by inserting the

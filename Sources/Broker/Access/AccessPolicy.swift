@@ -59,9 +59,9 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The role that Centrifugo clients get if the node has a Centrifugo configuration file. The role decides which RPC
     /// methods they may call.
     ///
-    /// This is the only role in which `{sub}` works for Centrifugo users. In a topic filter, `{sub}` stands for the
-    /// user's name. Other roles do not trust a Centrifugo user's name, because it comes from another application
-    /// (``Principal/isForeign``).
+    /// In a role's topic filters, `{sub}` stands for the user's name. For Centrifugo users, `{sub}` works only in this
+    /// role. Their names come from another application (``Principal/isForeign``), so the node does not trust these
+    /// names in other roles.
     package static let centrifugo = "centrifugo"
 
     /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
@@ -202,9 +202,9 @@ package struct AccessPolicy: Equatable, Sendable {
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
     }
 
-    /// The reason why `principal` may not join a group with a wildcard filter; nil if it may.
+    /// Checks whether `principal` may join a group whose filter has a wildcard. Returns nil if so, or else the refusal.
     ///
-    /// The principal's roles must grant `read`, and either `consume` or `write`. It does not matter on which topics,
+    /// The principal's roles must grant `read`, and either `consume` or `write`. A grant for any topic is enough here,
     /// because access to each matching topic is checked separately.
     func wildcardGroupRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.consume) || $0.actions.contains(.write) }
@@ -334,8 +334,9 @@ extension TopicRights {
 }
 
 extension TopicDefinition {
-    /// A special user group that makes all anonymous clients the owners of a topic. The group has this effect only if
-    /// the topic's owner name is empty. A topic with an empty owner name and without this group has no owner.
+    /// A special user group that marks a topic as owned by all anonymous clients. It matters only if the topic's
+    /// `owner` is empty. If such a topic lists this group, every anonymous client counts as its owner. Otherwise nobody
+    /// does.
     ///
     /// No user is a member of this group, even if the user's token lists it.
     fileprivate static let anonymousGroup = "$anonymous"

@@ -216,10 +216,10 @@ package final class Authorizer {
         return denial ?? context.access.refusalOfMissing(name, action, for: principal)
     }
 
-    /// Predicts the definition of a topic that does not exist yet. The caller checks a subscriber against the predicted
-    /// permission mask.
+    /// Predicts the definition that a topic will have once it is created. The caller uses the predicted permission mask
+    /// to decide whether a client may subscribe before then.
     ///
-    /// Returns nil if no prediction is possible. In that case, the caller checks only the subscriber's roles.
+    /// Returns nil if no prediction is possible. In that case, the caller checks only the client's roles.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         standIn(for: name, principal) ?? context.access.expectedDefinition(of: name, for: principal)
     }

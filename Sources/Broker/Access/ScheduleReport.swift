@@ -4,10 +4,11 @@ import Model
 /// The report that the cluster publishes after each run of a schedule. It lists the topics that the schedule reads or
 /// publishes to.
 ///
-/// A schedule keeps running with the rights that its creator had at the start. The creator can see the report while
-/// still having these rights. Any user can see it if every listed topic is a stream that the user may read in full.
+/// A schedule keeps the rights that its creator had at creation time. The creator can see the report as long as the
+/// creator still has these rights. Any user can see the report if all listed topics are streams, and the user may read
+/// all their messages.
 package enum ScheduleReport {
-    /// The facts about a report that decide who may read it. These facts do not depend on the subscriber.
+    /// The data needed to check who may read a report. It is the same for every subscriber.
     struct Readers {
         /// The schedule's owner and topics, from ``ScheduleReport/audience(of:)``. If nil, only admins may read the
         /// report.
@@ -34,9 +35,10 @@ package enum ScheduleReport {
 
     /// Returns the generation of each topic that a schedule uses.
     ///
-    /// The generation is given as 0 in these cases:
+    /// The generation is 0 in these cases:
     /// - The name is invalid, or the topic does not exist.
-    /// - The topic replaces a deleted topic, is newer than the schedule, and is not owned by the schedule's creator.
+    /// - The topic was recreated after the schedule was set up, and now belongs to someone other than the schedule's
+    ///   creator.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
@@ -72,11 +74,10 @@ package enum ScheduleReport {
         return [MessageHeader(name: rightsHeader, value: writer.bytes)]
     }
 
-    /// Whether a schedule's creator still has the rights with which the schedule ran. `report` is the result of that
-    /// run.
+    /// Whether the schedule's creator (`principal`) still has the rights that were used for the run in `report`.
     ///
-    /// A schedule runs with the roles and groups that its creator had when creating it. If the creator loses one of
-    /// them later, the report could reveal data that is now forbidden to the creator, such as a query's row count.
+    /// A schedule keeps the roles and groups that its creator had at creation time. The creator may have lost some of
+    /// them since. The report could then reveal data that the creator may no longer see, such as a query's row count.
     static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
             return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }

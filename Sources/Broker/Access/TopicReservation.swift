@@ -7,8 +7,8 @@ package struct TopicReservation: Equatable, Sendable {
     /// The name of the user who owns the reserved topics. It is also the name of the only user group that these topics
     /// belong to.
     let owner: String
-    /// The permissions that a topic gets when the Pusher or Centrifugo application creates it, unless a topic rule sets
-    /// other permissions.
+    /// The default permissions of topics created by the Pusher or Centrifugo application. A topic rule can override
+    /// them.
     let channelPermission: PermissionMask
     private let prefix: String
     private let includesDeeperLevels: Bool
@@ -29,8 +29,8 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// Returns the default permissions for a reserved topic that a user creates. The Pusher or Centrifugo application
-    /// accesses the topic as a member of the topic's user group, so that group gets the standard rights.
+    /// Returns the default permissions for a user-created topic with a reserved name. The topic's user group gets the
+    /// standard rights, because the Pusher or Centrifugo application accesses the topic through that group.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

@@ -6,7 +6,7 @@ package struct AuditedAction: Equatable, Sendable {
     /// The object of the action: the name of a topic, user, role or cluster member, or the id of a connection or
     /// schedule.
     package let object: String
-    /// Details of the request as text; empty if ``kind`` says everything.
+    /// Details of the request as text; empty if there is nothing to add to ``kind``.
     package let detail: String
     /// Why the action was refused; nil if it was carried out.
     package var refusal: Refusal?
@@ -50,10 +50,10 @@ package struct AuditedAction: Equatable, Sendable {
         self.init(.changeTopic, on: name.text, changes.compactMap { $0 }.joined(separator: ", "))
     }
 
-    /// Whether the action belongs in the audit log. It does if it succeeded, was denied to a logged-in user, or failed
-    /// because of a problem in the node.
+    /// Whether the action belongs in the audit log. True if the action succeeded, if a logged-in user lacked the
+    /// permission, or if the node itself had a problem.
     ///
-    /// Other refusals are left out, because they could flood the log. An example is a client that tries to create an
+    /// Other refusals are left out, because they could flood the log. For example, a client may try to create an
     /// existing topic every time it starts.
     var isWorthRecording: Bool {
         switch refusal {

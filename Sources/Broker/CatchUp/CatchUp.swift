@@ -117,8 +117,9 @@ package final class CatchUp {
     private func selectorsForSkipping(in page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex)
         -> [Selector]?
     {
-        // Skip nothing if the page contains a lost message. The loss is reported as a gap that starts at the reader's
-        // cursor, so the gap would wrongly include the messages that were skipped just before it.
+        // If the page contains a lost message, do not skip the messages that fail the selectors. The reader is told
+        // about the loss as a gap that starts at its cursor. Messages skipped just before the lost one would fall into
+        // that gap, and would look lost too.
         guard let selectors = context.sessions[sessionIndex].feeds[topic]?.selectors,
             !page.messages.contains(where: \.isLost)
         else { return nil }
@@ -212,8 +213,8 @@ package final class CatchUp {
         guard let sessionIndex = context.sessions.index(of: connection), !context.sessions[sessionIndex].isCongested
         else { return }
         context.sessions[sessionIndex].isCongested = true
-        // Do not count an HTTP request as a slow client. Such a request reports congestion on purpose, so that it gets
-        // its result one chunk at a time.
+        // Leave HTTP requests out of the count of slow clients. The node marks an HTTP request's session as congested
+        // on purpose, to make the result arrive one chunk at a time.
         if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
         updateFeeds(of: sessionIndex, &turn)
     }
@@ -234,8 +235,8 @@ package final class CatchUp {
 
     /// Stops live delivery of a topic to the subscribers whose send queue is full. They catch up from the log.
     ///
-    /// Call this after delivering a live message. ``FeedSweeps`` does the same, but needs several turns. Meanwhile, a
-    /// busy topic could flood the subscribers.
+    /// Call this after delivering a live message. ``FeedSweeps`` also stops delivery to such subscribers, but can take
+    /// several iterations of the event loop. In that time, a busy topic could flood them.
     func delivered(in topic: TopicIndex, _ turn: inout Turn) {
         guard sweeps.hasCongestedLiveFeeds else { return }
         turn.countUpdates(context.topics[topic].followerCount)
@@ -271,15 +272,16 @@ package final class CatchUp {
         }
     }
 
-    /// Call this after delivering the records up to a local sequence number.
+    /// Call this after delivering all records up to the local sequence number `sequence`. Once delivery reaches
+    /// `postponedUntil`, this method schedules the catch-up of the postponed feeds.
     func deliveryAdvanced(to sequence: UInt64, _ turn: inout Turn) {
         guard !postponed.isEmpty, sequence >= postponedUntil else { return }
         if resuming.isEmpty { turn.schedule(.postponedFeeds, at: turn.now.monotonic + TopicWork.pause) }
         resuming += exchange(&postponed, with: [])
     }
 
-    /// Starts the catch-up of feeds that were taken off live delivery while the event loop was overloaded. Each call
-    /// does a limited amount of work (``FeedSweeps/feedsPerRound``).
+    /// Lets subscribers catch up on the topics that the event loop stopped delivering to them during an overload. Each
+    /// call does a limited amount of work (``FeedSweeps/feedsPerRound``).
     func resumePostponedFeeds(_ turn: inout Turn) {
         var work = 0
         while work < FeedSweeps.feedsPerRound, let (connection, topic) = resuming.popFirst() {
@@ -323,8 +325,8 @@ package final class CatchUp {
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
             let recent = state.recent.after(reading.after)
         else { return 0 }
-        // If the feed has missed more messages than it may replay in one round, it replays none of them. In that case,
-        // use the cost of a single message as the estimate.
+        // Estimate the cost of replaying the missed messages. If there are too many for one round, the feed will not
+        // replay them at all, so count only one message.
         let count = recent.count <= messagesPerRound(sessionIndex, topic) ? recent.count : 1
         return context.sessions[sessionIndex].feeds[topic]?.cost(ofReplaying: recent.prefix(count)) ?? 0
     }

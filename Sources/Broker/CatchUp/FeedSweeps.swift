@@ -1,13 +1,13 @@
 import DequeModule
 import Model
 
-/// Spreads the work of pausing and resuming a congested session's feeds over several iterations of the event loop.
+/// Spreads the work of pausing and resuming a congested session's feeds over several iterations of the event loop. A
+/// feed delivers one topic to one session.
 ///
-/// When a session becomes congested, each of its feeds must switch from live delivery to the log. When the session has
-/// drained, each feed must catch up. A *sweep* is one such pass through the feeds of a session. The sessions take
-/// turns.
+/// When a session becomes congested, each of its feeds must switch from live delivery to the log. When the congestion
+/// ends, each feed must catch up. A *sweep* is one such pass through the feeds of a session. The sessions take turns.
 ///
-/// Work is counted in feeds. Each recent message that a feed replays counts as one more feed.
+/// Pausing or resuming a feed is one unit of work. Replaying a recent message is also one unit.
 struct FeedSweeps {
     /// If a session has at most this many feeds and no messages to replay, its feeds are all updated at once. The
     /// session does not have to wait for its turn.
@@ -28,8 +28,8 @@ struct FeedSweeps {
     private var turns = Deque<ConnectionID>()
     /// The congested sessions whose sweep is not finished.
     private var congested: Set<ConnectionID> = []
-    /// For each session, the topic at which a new congestion interrupted its catch-up. The next catch-up starts at this
-    /// topic. If it always started at the first topic, the last topics might never get their turn.
+    /// For each session, the topic that it was catching up on when it became congested again. The next catch-up resumes
+    /// there. If every catch-up started at the first topic, the last topics might never get their turn.
     private var interruptions: [ConnectionID: TopicIndex] = [:]
     /// How many more feeds can be handled in this round.
     private var left = feedsPerRound
@@ -37,7 +37,8 @@ struct FeedSweeps {
     /// Whether the work limit of this round is used up.
     var isExhausted: Bool { left <= 0 }
 
-    /// Whether a congested session may still have feeds that get live messages.
+    /// Whether the feeds of any congested session are still being paused. Until a feed is paused, it keeps getting live
+    /// messages.
     var hasCongestedLiveFeeds: Bool { !congested.isEmpty }
 
     func contains(_ connection: ConnectionID) -> Bool { sweeps[connection] != nil }
@@ -85,7 +86,8 @@ struct FeedSweeps {
         return nil
     }
 
-    /// Puts a session's sorted topics in the order in which its sweep visits them.
+    /// Returns a session's topics in the order in which to pause or resume them. `topics` must be sorted. If the last
+    /// catch-up was interrupted, the next one starts at the interrupted topic and wraps around.
     private mutating func list(_ topics: [TopicIndex], of connection: ConnectionID) -> ArraySlice<TopicIndex> {
         left -= topics.count / Self.listedPerFeed
         guard !congested.contains(connection), let start = interruptions.removeValue(forKey: connection) else {

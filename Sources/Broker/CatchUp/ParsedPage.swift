@@ -13,8 +13,8 @@ struct ParsedPage {
         messages = items.map { $0.record.message.map(SelectedMessage.init) }
     }
 
-    /// Whether this is the parsed form of `other`. Compares the arrays' addresses, because comparing their messages
-    /// would take as long as filtering them.
+    /// Whether this page was parsed from the array `other`. Only the arrays' memory addresses are compared. Comparing
+    /// every message would be as slow as the filtering that this cache is meant to speed up.
     func holds(_ other: [Sequenced]) -> Bool {
         other.count == items.count
             && other.withUnsafeBufferPointer { new in

@@ -76,7 +76,7 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
     /// when a user's first connection joins or the user's last connection leaves.
     ///
-    /// The subscriber gets these events however many members the topic has. Its member list is limited by
-    /// ``ShardSettings/PresenceSettings/listedMembersOfUsers``, instead of the lower `listedMembers`.
+    /// These events are sent regardless of the number of members in the topic. The subscriber can also receive a longer
+    /// member list: the limit is ``ShardSettings/PresenceSettings/listedMembersOfUsers`` instead of `listedMembers`.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

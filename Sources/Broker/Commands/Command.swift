@@ -259,7 +259,8 @@ package enum Command: Sendable {
             self.limit = limit
         }
 
-        /// The same request for a table's rows. It starts at the oldest row, unless ``since`` or ``before`` is set.
+        /// A copy of this request that reads a table's rows. It starts at the oldest row, unless ``since`` or
+        /// ``before`` is set.
         package var forRows: History {
             var rows = self
             rows.rowsOnly = true
@@ -287,7 +288,8 @@ extension Command.Subscribe {
         presence: Command.PresenceOptions = .none, responds: Bool = false, snapshot: Bool? = nil,
         group: Command.GroupOptions? = nil
     ) {
-        // Assigning the properties one by one would make the compiler copy the whole value.
+        // Delegate to the other initializer for speed. If this initializer set each property itself, the compiler would
+        // add a copy of the whole struct.
         self.init(
             filters: filters, conditions: conditions, since: since, presence: presence, responds: responds,
             snapshot: snapshot, group: group, channel: ChannelOptions())

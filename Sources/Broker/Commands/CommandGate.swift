@@ -81,7 +81,7 @@ extension Refusal {
     package static let shortOfMemory = Refusal.unavailable(
         "this node is short of memory (limits.memory-bytes): subscribe again later")
 
-    /// Whether the cause is a brief overload, so that the same subscription is likely to succeed soon. Other causes of
-    /// `unavailable`, such as too many topics or a full disk, can last until an operator steps in.
+    /// Whether this refusal is due to a brief overload. If so, a retry of the subscription is likely to succeed soon.
+    /// Other causes of `unavailable`, such as too many topics or a full disk, can last until an operator steps in.
     package var isBriefOverload: Bool { self == .shortOfMemory || self == .loopIsBehind }
 }

@@ -55,7 +55,7 @@ extension Command {
 }
 
 extension Request {
-    /// Whether the request may run before the session's earlier writes have been delivered.
+    /// Whether the request may run at once, without waiting for the session's earlier writes to be delivered.
     var mayOvertakeOwnWrites: Bool {
         switch command {
         case .ping: !reference.wantsReply

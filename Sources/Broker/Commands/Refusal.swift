@@ -56,7 +56,10 @@ package indirect enum Refusal: Error, Equatable, Sendable {
     case groupLimit(TopicName?, own: Int, all: Int)
     /// The user is in too many consumer groups. The first value is the limit. If `isPerTopic` is false, the limit
     /// applies to all of the user's groups. If it is true, the limit applies to groups with overlapping filters, such
-    /// as `a/b` and `a/#`. Also used if the user is in too many of a topic's queue groups without acknowledgements.
+    /// as `a/b` and `a/#`.
+    ///
+    /// This case also covers queue groups that do not use acknowledgements: the user has joined too many of them in one
+    /// topic.
     case consumerGroupLimit(Int, isPerTopic: Bool)
     /// A request to a responder got no answer, or only part of one.
     case requestFailed(RequestFailure)

@@ -36,7 +36,7 @@ package final class Consumer {
     var steps = Deque<ConsumerStep>()
     /// Opaque data that the client's protocol (such as MQTT) stores with the consumer.
     var state: [UInt8] = []
-    /// The ids of the most recent sessions that had this consumer open, oldest first.
+    /// The ids of the last few sessions that opened this consumer, in the order in which they opened it.
     var sessions: [String] = []
     /// The client's identity and rights, as last reported to the consumer directory. Nil for the consumer that hands
     /// out a group's messages, because it has no client.

@@ -22,7 +22,7 @@ enum ConsumerLimits {
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which one user can have connected members. Admins are exempt.
     static let groupsPerUser = 200
-    /// The maximum number of one user's groups that can match the same topic. Admins are exempt.
+    /// For each user, at most this many consumer groups may match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
     /// The maximum size in bytes of the announcement that tells the other nodes about a member of a consumer group. The

@@ -136,7 +136,8 @@ package struct ConsumerReader {
         return rest
     }
 
-    /// Returns the read mode for the next page of a topic's backlog.
+    /// Returns where the next read of a topic's backlog starts and ends. Also moves the topic to the back of the queue,
+    /// so that the topics take turns.
     mutating func nextPage(of topic: TopicIndex, _ topics: inout Topics) -> TopicRead.Mode {
         let name = topics[topic].name
         if !backlogs[existing: name].isBuffered(in: topics[topic]) { topics.addReader(of: topic) }

@@ -27,8 +27,8 @@ final class ConsumerSaver {
         case .release(let id):
             guard consumer.window.contains(id) else { return }
             consumer.window.setStage(.released, of: id.number)
-            // If the delivery is in flight, notify the client of the release now. If the delivery is still queued, the
-            // client is notified when the delivery reaches the front of the queue.
+            // If the delivery is in flight, send the client the `released` notice (MQTT's PUBREL) now. Otherwise, the
+            // notice is sent when the delivery reaches the front of the queue.
             if consumer.window[id.number]?.deadline != nil { consumer.notify(.consumer(.released(id.number)), &turn) }
         case .admitMembers: consumers.groups[consumer.key]?.start(&turn)
         }

@@ -177,8 +177,8 @@ final class ConsumerSender {
     /// - Parameter dispatcher: the consumer that reads the group's messages and hands them out.
     private func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard let topic = context.topics.index(of: delivery.topic) else { return false }
-        // Drop the delivery if the group's read position has moved back to before its message. The group will read the
-        // message from the log again.
+        // If the group has rewound its read position, it may be about to read this message from the log again. In that
+        // case, drop this delivery.
         if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
             !dispatcher.reader.hasRead(delivery.offset, of: delivery.partition, in: delivery.topic)
         {
@@ -236,8 +236,8 @@ final class ConsumerSender {
     }
 
     /// A consumer group pauses a topic when no member can take the topic's messages. This method resumes paused topics
-    /// for which a member now has room. One call resumes at most one topic for each set of permissions that members
-    /// have. Returns whether any topic was resumed.
+    /// for which a member now has room. Members with the same permissions form a set, and one call resumes at most one
+    /// topic per set. Returns whether any topic was resumed.
     @discardableResult private func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
         guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
         let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: context.peers.unreachable.nodes) {
@@ -266,8 +266,8 @@ final class ConsumerSender {
         serve(dispatcher, &turn)
     }
 
-    /// Offers a topic's latest message to the topic's consumers. Returns the number of consumers, without those that
-    /// were skipped because they are behind or may not read the topic.
+    /// Offers a topic's latest message to the topic's consumers. Skips the consumers that are behind or lack read
+    /// permission. Returns the number of remaining consumers.
     func offerToConsumers(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
     ) -> Int {
@@ -288,8 +288,8 @@ final class ConsumerSender {
                 continue
             }
             let isReadable = loader.mayRead(topic, consumer)
-            // A group does not skip a message that it lacks permission to read, because a member with that permission
-            // may join later.
+            // An open consumer skips a message if it has no read permission. A group keeps the message, because a
+            // member with read permission may join later.
             guard isReadable || !consumer.isOpen || consumer.key.isGroup else {
                 skippedCount += 1
                 continue

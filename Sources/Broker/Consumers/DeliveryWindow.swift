@@ -239,9 +239,8 @@ package struct DeliveryWindow {
     }
 
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
-        // While this message was being read from the log, its topic's deliveries may have been moved to `aside`. If so,
-        // do not store the message in the delivery. The delivery would grow, and the byte count in `aside` would be
-        // wrong.
+        // Discard the message if its topic's deliveries were set aside while it was being read from the log. `aside`
+        // has already counted their sizes, and loading the message would make that count wrong.
         guard !aside.contains(deliveries[existing: number].topic) else { return }
         bytes += item.record.payloadCount - deliveries[existing: number].size
         deliveries[existing: number].item = item
@@ -265,8 +264,8 @@ package struct PendingDelivery {
         case unconfirmed
         /// The client has confirmed the receipt.
         case received
-        /// The client has confirmed the receipt, or the node has abandoned the delivery. This fact is replicated, so no
-        /// node will send the message again.
+        /// No node will send the message again. The client has confirmed receiving it or the node has abandoned it, and
+        /// that outcome has been replicated.
         case released
     }
 
@@ -284,7 +283,7 @@ package struct PendingDelivery {
     var stage = Stage.unconfirmed
     /// Whether the message may have been sent.
     var wasSent = false
-    /// Whether the message may already have been sent before the most recent attempt. If that attempt is declined,
+    /// The value that `wasSent` had before the latest delivery attempt. If the receiver declines that attempt,
     /// `wasSent` is reset to this value.
     fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
@@ -296,7 +295,8 @@ package struct PendingDelivery {
     /// True if the message has been sent at least once, even if a group member then declined it. Also true for a
     /// delivery that was restored from storage, because its message may have been sent before.
     fileprivate var wasAssigned = false
-    /// Where to report that the message is complete. Set only if a group assigned the message to this consumer.
+    /// Identifies whom to notify when this delivery is finished. Set only if a group assigned the message to this
+    /// consumer.
     var assignment: ConsumerMessage.Assignment?
 
     package init(topic: TopicName, partition: Partition, offset: UInt64, guarantee: DeliveryGuarantee) {

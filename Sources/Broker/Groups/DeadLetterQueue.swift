@@ -6,7 +6,7 @@ import Model
 /// If the node refuses to store a group's dead letter, the group is *stalled*: it keeps its dead letters, and tries to
 /// store one at intervals. If too many pile up, it stops dispatching messages.
 package struct DeadLetterQueue {
-    /// A message, and the group that has stopped retrying it.
+    /// A dead letter: `work` is the message, and `key` is the queue group that gave up on delivering it.
     package typealias Letter = (key: GroupKey, work: GroupDispatcher.Work)
 
     private let limit: Int
@@ -44,14 +44,14 @@ package struct DeadLetterQueue {
     /// Returns how many dead letters a group may add now; nil if it must wait.
     package func allowance(of key: GroupKey) -> Int? {
         guard !waiting.contains(key), !isFull else { return nil }
-        // A group is stalled if the node has refused one of its dead letters. Let it retry with only one dead letter,
-        // so that it does not fill the queue that all groups share.
+        // A group is stalled if the node has refused to store one of its dead letters. A stalled group may add only one
+        // dead letter per retry. Otherwise it could fill this queue, which all groups share.
         return stalled.contains(key) ? 1 : Int.max
     }
 
     // MARK: Stalled groups
 
-    /// Stalls a group. It tries again after the retry delay at the latest.
+    /// Marks a group as stalled, and schedules a retry within `retryDelay`.
     package mutating func stall(_ key: GroupKey, at now: MonotonicTime) {
         stalled.insert(key)
         waiting.insert(key)

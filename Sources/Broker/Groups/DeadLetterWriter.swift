@@ -10,7 +10,8 @@ final class DeadLetterWriter {
         case written
         /// The caller should try again later.
         case failed
-        /// The node cannot store the dead letter now, for example because its index is full. This can last long.
+        /// The node cannot store the dead letter now, for example because the log's index is full. The problem may
+        /// persist for a long time.
         case refused
         /// The message gets no dead letter.
         case dropped
@@ -22,19 +23,20 @@ final class DeadLetterWriter {
 
     /// Writes a message to the dead-letter topic after a group has stopped retrying it.
     func write(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) -> Outcome {
-        // The dead-letter topic is named `$dead/` plus the original topic's name. If the result is too long, write no
-        // dead letter; the message stays in the original topic. This node checks the length when a client joins a group
-        // with acknowledgements, but older versions of Roost do not.
+        // The dead-letter topic is named `$dead/` plus the original topic's name. If that name is too long, write no
+        // dead letter; the message stays in the original topic. This can happen only if an older version of Roost
+        // created the group. Newer versions check the length when a client joins.
         guard let wanted = (context.topics[key.topic]?.name ?? key.topic).deadLetters else { return .dropped }
         let found: TopicDefinition?
         do { found = try deadLetterTopic(wanted, of: key.topic, &turn) } catch { return .refused }
         guard let letters = found, let message = work.message else { return .failed }
         // The topic may have been deleted and created again. Readers of the new topic must not see this message.
         guard context.topics[key.topic]?.definition.generation == message.generation else { return .dropped }
-        // The same dead letter can be written twice, after a crash or when another node takes over. The message id
-        // lets the broker recognize the duplicate.
-        // Another event loop may be deleting and recreating the dead-letter topic right now. The dead letter must not
-        // end up in the new topic, so it is marked with the generation of the current topic.
+        // `messageID` lets the broker detect a dead letter that is written twice, after a crash or a takeover by
+        // another node.
+        //
+        // `generation` ties the dead letter to the current dead-letter topic. If another event loop is deleting and
+        // recreating that topic right now, the letter must not end up in the new one.
         let draft = Draft(
             topic: letters.name, generation: letters.generation, event: "dead-letter", key: message.key, publisher: "",
             source: "",

@@ -19,7 +19,7 @@ struct GroupBudget {
     /// Identifies the user whose budget pays for a group's memory. It stores a hash of the user name, because names can
     /// be slow to compare.
     struct Account: Hashable {
-        /// The account of the groups that have not sent a message yet.
+        /// A placeholder account for a new group that is not charged to any user yet.
         static let nobody = Account(user: nil)
 
         private let hash: Int?
@@ -37,11 +37,11 @@ struct GroupBudget {
         let isReduced: Bool
     }
 
-    /// The longest time that a read counts toward the limit on concurrent reads. A read can take much longer if it
-    /// waits for a repair or for disk space.
+    /// After this time, an unfinished read no longer counts toward the limit on concurrent reads. A read can take much
+    /// longer than this if it waits for a repair or for disk space.
     private static let slowRead: Duration = .seconds(1)
-    /// The minimum result of ``fairShare(isOnMemoryTopic:)``, in bytes. Reading less than this from the log would cost
-    /// almost as much.
+    /// The minimum result of ``fairShare(isOnMemoryTopic:)``, in bytes. Smaller reads from the log are not worthwhile,
+    /// because they are hardly any cheaper.
     private static let smallestShare = 8 << 10
 
     private let byteLimit: Int
@@ -54,11 +54,12 @@ struct GroupBudget {
     private var idleEntries = GroupCharges()
     /// The size of the loaded messages of memory topics.
     private var memoryTopicBytes = GroupCharges(order: .largestFirst)
-    /// The total size of the loaded messages of disk topics.
+    /// How many bytes of messages from disk topics the groups hold in memory.
     private var diskTopicBytes = 0
     /// The size of each group's loaded messages, for disk topics. A group without loaded messages has no entry.
     private var bytesOfGroups: [GroupKey: Int] = [:]
-    /// The groups in `bytesOfGroups`, by size class. The size doubles from one class to the next.
+    /// The groups in `bytesOfGroups`, sorted into buckets by the size of their loaded messages. Each bucket is for
+    /// sizes twice as large as the previous bucket.
     private var holders = [ArrivalList<GroupKey>](repeating: ArrivalList(), count: Int.bitWidth + 1)
     /// The running reads, each with the time at which it stops counting toward the limit.
     private var reads: [ReadID: MonotonicTime] = [:]
@@ -116,8 +117,8 @@ struct GroupBudget {
         if bytes > 0 { holders[new].append(key) }
     }
 
-    /// Returns a group that must free the messages it holds in memory, and removes their size from the budget. Returns
-    /// nil if neither the memory topics nor the disk topics exceed `byteLimit`.
+    /// Picks a group that must free its loaded messages, and stops counting their bytes. Returns nil if usage is within
+    /// `byteLimit`. The limit applies separately to messages from memory topics and messages from disk topics.
     mutating func nextToUnload() -> GroupKey? {
         if memoryTopicBytes.total > byteLimit, let account = memoryTopicBytes.largestAccount() {
             return memoryTopicBytes.removeFirst(of: account)

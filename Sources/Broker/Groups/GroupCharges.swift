@@ -6,8 +6,8 @@ struct GroupCharges {
     enum Order {
         /// The group that has used the resource the longest.
         case oldestFirst
-        /// One of the groups that use the most. Amounts are compared only roughly, in size classes that are a factor of
-        /// 2 apart.
+        /// The group that uses the most of the resource. The comparison is rough: amounts are rounded to size classes,
+        /// each twice as large as the previous one.
         case largestFirst
     }
 
@@ -60,11 +60,11 @@ struct GroupCharges {
 
     func sum(of account: Account) -> Int { balances[account]?.sum ?? 0 }
 
-    /// Returns the account that uses the most. This visits every account.
+    /// Returns the account with the highest usage of the resource. The search visits every account.
     func largestAccount() -> Account? { balances.max { $0.value.sum < $1.value.sum }?.key }
 
-    /// Chooses one of the account's groups to give up the resource, according to ``Order``. Stops counting that group,
-    /// and returns it.
+    /// Returns the account's group that must give up the resource first (see ``Order``), and removes that group from
+    /// the account.
     mutating func removeFirst(of account: Account) -> GroupKey? {
         guard let key = balances[account]?.groups.max(by: { $0.key < $1.key })?.value.first else { return nil }
         remove(key)

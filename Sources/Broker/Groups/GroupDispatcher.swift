@@ -17,8 +17,8 @@ package struct GroupDispatcher {
     private(set) var isOnMemoryTopic: Bool
     var position: GroupReadPosition
     var reload: GroupReload?
-    /// Messages that have used up their attempts, but cannot become dead letters yet. Either they must be reloaded
-    /// first, or the node has refused to store their dead letters.
+    /// Messages that have used up their delivery attempts, but cannot move to the dead-letter topic yet. A message
+    /// waits here if it must first be loaded into memory again, or if the node has refused to store its dead letter.
     private(set) var exhausted: [Work] = []
     /// The memory that the loaded messages use, whether they wait or are in flight.
     private(set) var loadedBytes = 0
@@ -97,7 +97,8 @@ package struct GroupDispatcher {
 
     /// Enqueues a new message.
     mutating func append(_ work: Work) {
-        // A disk topic can become a memory topic if two nodes have created it at the same time.
+        // The topic can change from disk to memory: two nodes may create it at the same time with different settings,
+        // and only one definition wins.
         if work.item?.record.isOfMemory == true { isOnMemoryTopic = true }
         fresh.append(work)
         count(work, 1)
@@ -185,7 +186,7 @@ package struct GroupDispatcher {
         return members.choose(below: limits.messages) { $0.load == 0 || $0.bytes + work.bytes <= limits.bytes }
     }
 
-    /// When the first paused member can get messages again; nil if no member is paused.
+    /// The time at which the next member's pause ends; nil if no member is paused.
     var nextWake: MonotonicTime? { paused.first?.until }
 
     /// Marks a message as in flight to a member.
@@ -261,7 +262,8 @@ package struct GroupDispatcher {
         members.freeSpareCapacity()
     }
 
-    /// Containers that never held more than this many entries are not worth rebuilding.
+    /// ``freeSpareCapacity()`` does nothing unless the entry count has exceeded this number. Smaller queues waste too
+    /// little memory to be worth shrinking.
     private static let keptCapacity = 16
 
     /// Adds a message to ``exhausted``.

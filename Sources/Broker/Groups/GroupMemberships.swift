@@ -60,7 +60,8 @@ package struct GroupMemberships {
         return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
-    /// Returns a refusal if the user has reached the topic's limit on queue groups without acknowledgements.
+    /// Returns a refusal if joining this group would put the user in too many of the topic's queue groups. Groups that
+    /// use acknowledgements do not count.
     func limitRefusal(of key: GroupKey, to user: String) -> Refusal? {
         let limit = settings.groups.joinedPerTopic
         return joined.hasRoom(for: key, user: user, limit: limit) ? nil : .consumerGroupLimit(limit, isPerTopic: true)
@@ -158,11 +159,11 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Returns a cursor update that moves a group member's cursor past the messages that went to other members. Call
-    /// this before sending the member the message at `offset` in `partition`, and send the update first.
+    /// Returns a cursor update that moves a group member past the messages that went to other members. `offset` and
+    /// `partition` identify the member's next message. Send the update before that message.
     ///
-    /// - Parameter unseen: the offsets that have not been reported to the member yet. The call removes the offsets that
-    ///   it reports.
+    /// - Parameter unseen: the offsets that have not been reported to the member yet. The reported offsets are removed
+    ///   from it.
     package mutating func reportPassedOffsets(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName

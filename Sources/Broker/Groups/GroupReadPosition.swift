@@ -50,7 +50,8 @@ package struct GroupReadPosition {
         if !isCaughtUp, let index = topics.index(of: topic) { topics.removeReader(of: index) }
     }
 
-    /// Registers a read that ends at a local sequence number, and returns what to read.
+    /// Notes that a log read has started, and returns the range to read. The range ends at the local sequence number
+    /// `sequence`.
     package mutating func beginRead(_ id: ReadID, through sequence: UInt64) -> TopicRead.Mode {
         read = id
         return .following(cursor: readThrough, after: after, through: sequence)

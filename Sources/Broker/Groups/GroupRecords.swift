@@ -11,8 +11,8 @@ package struct GroupRecords {
         /// The record was ignored, for one of two reasons. The group's topic was deleted and created again, or the
         /// limit on the number of groups is reached.
         case none
-        /// The record names a group that had expired, so that group was removed. No new group took its place, because
-        /// there are too many groups.
+        /// The existing group with this name had expired and was removed. The record did not create a new group,
+        /// because the limit on the number of groups is reached.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -131,8 +131,8 @@ package struct GroupRecords {
         return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group is kept after its record was last written. An unused group has a shorter lifetime, unless the
-    /// topic's owner created the group. A group is unused until it first acknowledges or abandons a message.
+    /// How long a group is kept after its record was last written. A group that has never acknowledged or abandoned a
+    /// message gets the shorter `unusedLifetime`, unless the topic's owner created it.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.groups.unusedLifetime : settings.groups.lifetime

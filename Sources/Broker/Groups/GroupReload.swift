@@ -1,13 +1,14 @@
 import Model
 
-/// A running read that reloads a queue group's unloaded messages of one partition (see ``GroupDispatcher``).
+/// A log read that is in progress for one partition. It fetches messages that a queue group has dropped from memory and
+/// now needs again (see ``GroupDispatcher``).
 package struct GroupReload {
     let id: ReadID
     let partition: Partition
     /// The offset of the first message that the read asks for.
     private let first: UInt64
-    /// The local sequence number that the read must reach before a missing message counts as gone. If the read ends
-    /// earlier, the message may just not be in the log yet.
+    /// The local sequence number that the read should reach. If the read gets this far without finding a message, that
+    /// message is gone. If the read ends earlier, the message may still be on its way to the log.
     private let through: UInt64
 
     package init(id: ReadID, partition: Partition, first: UInt64, through: UInt64) {
@@ -17,8 +18,8 @@ package struct GroupReload {
         self.through = through
     }
 
-    /// Returns the log read that reloads the messages. It asks for no more messages than the group needs, or than fit
-    /// within `limits`.
+    /// Returns the log read that reloads the messages. The read ends at `lastUnloaded`, or earlier if it reaches one of
+    /// the `limits`.
     ///
     /// - Parameter lastUnloaded: the highest offset that the group needs.
     package func read(of topic: TopicName, lastUnloaded: UInt64?, within limits: (messages: Int, bytes: Int))
@@ -32,12 +33,13 @@ package struct GroupReload {
             byteLimit: limits.bytes, isForGroup: true, partition: partition)
     }
 
-    /// Returns the offsets that `page` covers. If one of these messages is not in the page, the log no longer has it.
-    /// Returns nil if the page covers nothing, so the read must be repeated.
+    /// Returns the range of offsets that the read has searched. If a message in this range is missing from `page`, the
+    /// log no longer has it. Returns nil if the read made no progress and must be repeated.
     package func offsets(coveredBy page: TopicPage) -> ClosedRange<UInt64>? {
         if page.cursor[partition] >= first { return first...page.cursor[partition] }
-        // The page lacks the message at `first`. Treat the message as gone only if the read has reached `through`. If
-        // the read ended earlier, the disk may be rejecting writes, and the message may not be in the log yet.
+        // The page lacks the message at offset `first`. Treat the message as gone only if the log was read up to the
+        // sequence number `through`. Otherwise the message might not be in the log yet, for example because the disk is
+        // rejecting writes.
         return !page.more && page.reached >= through ? first...first : nil
     }
 }

@@ -87,7 +87,7 @@ package struct GroupRounds {
         schedule(at: saveAt, &turn)
     }
 
-    /// Schedules an immediate round to save all progress, if any is unsaved.
+    /// If any group has unsaved progress, schedules a save to run immediately.
     package mutating func saveNow(_ turn: inout Turn) {
         guard !unsaved.isEmpty else { return }
         saveAt = turn.now.monotonic

@@ -2,13 +2,13 @@ import Model
 
 /// Decides which partitions this node dispatches to queue groups.
 ///
-/// Each node writes to its own partitions and dispatches their messages. When a node stops, nobody dispatches its
-/// partitions any more: they are *orphaned*. A restart does not change this, because the restarted node uses new
-/// partitions. For groups with acknowledgements, one live node takes over each orphaned partition.
+/// Each node writes to its own partitions and dispatches their messages. When a node stops, its partitions are
+/// *orphaned*: nobody dispatches them. They stay orphaned if the node restarts, because it then uses new partitions.
+/// For groups with acknowledgements, one live node takes over each orphaned partition.
 ///
-/// Each node works out who takes over from its own list of live nodes, so all nodes need the same list. To let the
-/// lists settle, a takeover waits until they have been unchanged for ``ShardSettings/GroupSettings/takeoverDelay``. It
-/// waits at most ``ShardSettings/GroupSettings/takeoverTimeout``.
+/// Each node uses its own list of live nodes to work out the successor, so the nodes agree only if their lists match. A
+/// takeover therefore waits until the list has been stable for ``ShardSettings/GroupSettings/takeoverDelay``, but no
+/// longer than ``ShardSettings/GroupSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
@@ -56,8 +56,7 @@ package struct GroupShares {
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
-    /// Whether this node was chosen to dispatch a partition's messages when the partitions were most recently assigned
-    /// to nodes.
+    /// Whether the latest assignment of partitions to nodes gave this partition to this node.
     package func included(_ partition: Partition, of key: GroupKey) -> Bool {
         let origin = partition.origin
         if origin == own { return true }
@@ -98,8 +97,8 @@ package struct GroupShares {
 
     /// Recomputes which partitions this node dispatches to queue groups.
     ///
-    /// - Returns: nil if nothing changed. Otherwise, the nodes that counted as dead at the previous assignment and have
-    ///   been seen alive since.
+    /// - Returns: the nodes that have come back: the previous assignment treated them as dead, but they have since been
+    ///   seen alive. The set can be empty. The result is nil if nothing changed.
     package mutating func reassign(at now: MonotonicTime) -> Set<Origin>? {
         dueAt = .distantFuture
         let before = assignedAmong

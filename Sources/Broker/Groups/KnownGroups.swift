@@ -81,8 +81,8 @@ struct KnownGroups {
         return all < limit && own < max(1, limit / 2) || own < max(1, limit / 20)
     }
 
-    /// The configured limit on groups can be exceeded in some cases. The hard maximum is the configured limit
-    /// multiplied by this factor.
+    /// The hard maximum number of groups, as a multiple of the configured limit. The configured limit is soft:
+    /// `hasRoom` lets some users exceed it.
     private static var reserve: Int { 4 }
 
     private mutating func count(_ change: Int, of user: String) {

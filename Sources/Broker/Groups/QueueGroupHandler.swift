@@ -7,9 +7,9 @@ final class QueueGroupHandler {
     private let groupMembers: GroupMemberHandler
     private let deadLetters: DeadLetterWriter
     private var groups: QueueGroups
-    /// The new groups that this loop has written to the topic `$groups`, kept here so that they count towards the
-    /// limits at once. The property `groups` includes a new group only later, when the loop receives the group's record
-    /// from `$groups`.
+    /// The new groups that this loop has just saved in the topic `$groups`. They are missing from `self.groups` until
+    /// the loop receives their records back from that topic. This dictionary makes them count towards the limits in the
+    /// meantime.
     private var written: [GroupKey: (user: String, sequence: UInt64)] = [:]
 
     init(context: ShardContext, authorizer: Authorizer, groupMembers: GroupMemberHandler, deadLetters: DeadLetterWriter)
@@ -21,7 +21,7 @@ final class QueueGroupHandler {
         groups = QueueGroups(settings: context.settings, location: context.location)
     }
 
-    /// True if this event loop dispatches messages for no queue group.
+    /// True if this event loop has no queue groups to dispatch messages to.
     var isEmpty: Bool { groups.isEmpty }
 
     /// The number of groups from `$groups` that this event loop has in memory.

@@ -133,8 +133,8 @@ package struct QueueGroups {
         keysOfTopics[key.topic].append(key)
     }
 
-    /// Starts a new topic's queue groups that do not use acknowledgements. Such a group may already have members,
-    /// because this loop can learn about a member before it learns about the topic.
+    /// Starts the queue groups of a new topic, except for groups that use acknowledgements. A new topic can already
+    /// have groups, because this loop may learn about a group member before it learns about the topic.
     package mutating func topicCreated(_ topic: TopicName, _ topics: Topics) {
         for key in members.keys(of: topic) where !key.acknowledges && dispatchers[key] == nil {
             startWithoutRecord(key, topics)
@@ -213,8 +213,8 @@ package struct QueueGroups {
         let state = topics[topic]
         if dispatcher.position.after < state.lastSequence, !state.isCovered(by: dispatcher.position.readThrough) {
             let allowed = allowance(of: key)
-            // Take the unread messages from the in-memory buffer `recent`, but only if the group may queue all of them
-            // at once. Otherwise, read them from the log.
+            // Take the unread messages from the in-memory buffer `recent`. Read them from the log instead if the buffer
+            // no longer has them all, or if the group's allowance was reduced and they do not fit.
             guard let recent = state.recent.after(dispatcher.position.after),
                 !allowed.isReduced || recent.count <= allowed.waiting
             else {
@@ -296,8 +296,8 @@ package struct QueueGroups {
         dispatchers[existing: key].dropWaiting { _ in true }
         dispatchers[existing: key].freeSpareCapacity()
         rewind(key, partitions(of: key, topics), &topics)
-        // A member may join before the group's progress is saved again. Make sure that the member gets neither the
-        // messages that are already settled nor those that are about to become dead letters.
+        // A member may join before the group's progress is saved again. That member must not get messages that the
+        // group has finished with. So skip the settled messages, and those that are about to become dead letters.
         var skipped = settled
         for work in deadLetters.letters(of: key) {
             skipped.insert(after: work.offset - 1, through: work.offset, of: work.partition)
@@ -349,7 +349,7 @@ package struct QueueGroups {
         rounds.schedule(at: max(time, turn.now.monotonic + .milliseconds(1)), &turn)
     }
 
-    /// Continues the groups that wait for a read, up to the work limit of one turn.
+    /// Resumes the groups that are waiting to read the log. Stops when it reaches the work limit, `workPerTurn`.
     private mutating func resumeReaders(_ topics: inout Topics, _ turn: inout Turn) {
         budget.releaseSlowReads(at: turn.now.monotonic)
         let workLimit = turn.servedReceivers + Self.workPerTurn
@@ -652,9 +652,9 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // This node takes over the partitions of a peer that seems dead. If the peer comes back, even briefly, this
-            // node skips the messages in those partitions during that time. Read the partitions again, so that the
-            // skipped messages are not lost.
+            // This node takes over the partitions of a peer that seems dead. But the peer may have come back for a
+            // moment. While the peer was back, this node skipped the messages in those partitions. Read the partitions
+            // again, so that the skipped messages are not lost.
             let stale = before.filter { returned.contains($0.origin) }
             dispatchers[existing: key].handOver(before.subtracting(own).union(stale))
             rewind(key, own.subtracting(before.subtracting(stale)), &topics)
@@ -705,8 +705,8 @@ package struct QueueGroups {
 
     /// Merges a record from `$groups` into the state of its group.
     private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
-        // `$groups` keeps only its newest records. So this node counts new records to know when it must write the old
-        // ones again, before they are dropped. Records for deleted topics take up room too, so count them as well.
+        // New records push old records out of `$groups`. This node counts the new records so that it can rewrite the
+        // old ones before they are dropped. Records for deleted topics take up room too, so count them as well.
         if records.countArrival() { rounds.schedule(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
@@ -788,7 +788,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Returns the offsets that this node may add to a group's record, because their messages are settled.
+    /// Returns the offsets of the settled (acknowledged or abandoned) messages to save in a group's record. Includes
+    /// only the partitions that are assigned to this node.
     private func settledOffsets(of key: GroupKey, since record: GroupRecord) -> OffsetRanges {
         dispatchers[existing: key].settled(after: record.floor, except: deadLetters.letters(of: key)) {
             shares.includes($0, of: key) && !shares.hasReturned($0.origin)
@@ -802,8 +803,8 @@ package struct QueueGroups {
 
     // MARK: Creating and forgetting groups
 
-    /// Returns the record that must be written to `$groups` before a member can join a group with acknowledgements.
-    /// Returns nil if `$groups` already has a recent record of the group.
+    /// A group that uses acknowledgements must be stored in `$groups` before a member can join it. Returns the record
+    /// to write, or nil if `$groups` already has a recent record of the group.
     ///
     /// - Parameters:
     ///   - user: the user who creates the group, if it is new.
@@ -827,7 +828,8 @@ package struct QueueGroups {
     /// Returns a refusal if creating this group would exceed a limit on the number of groups. An existing group is
     /// never refused.
     ///
-    /// - Parameter pending: the groups whose records are written but not delivered yet, each with its creator.
+    /// - Parameter pending: the groups that are being created, each with its creator. Their records have been written,
+    ///   but this event loop has not processed them yet.
     package func refusal(
         of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String] = [:]
     ) -> Refusal? {

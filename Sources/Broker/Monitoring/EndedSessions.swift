@@ -26,7 +26,7 @@ struct EndedSessions {
     }
 
     private var entries: [Entry] = []
-    /// The index of the oldest entry when the buffer is full.
+    /// The index of the oldest entry. Once `entries` is full, the next entry overwrites the one at this index.
     private var oldest = 0
 
     mutating func append(_ entry: Entry) {

@@ -56,7 +56,8 @@ struct KnownUsers {
     /// The nodes whose users are known, sorted.
     var nodes: [NodeID] { Set(lists.keys.map(\.node)).sorted() }
 
-    /// Whether a user was connected to a node; nil if that is not known.
+    /// Whether `user` is among the connected users that `node` last reported. Returns nil if the node has sent no list,
+    /// or if the user is missing from a truncated list.
     func knows(_ user: String, at node: NodeID) -> Bool? {
         let found = lists.values.filter { $0.origin.node == node }
         if found.contains(where: { $0.names.contains(user) }) { return true }

@@ -19,8 +19,8 @@ package struct LoopView {
     let subscriptions: Subscriptions
     let memberships: GroupMemberships
     let consumers: Consumers
-    /// Whether a session may not see a particular message, even though it may read the topic. For example, a table row
-    /// can be restricted to certain readers.
+    /// Whether a message is hidden from a session that has permission to read the topic. For example, a table row can
+    /// be restricted to certain readers.
     let isHidden: (Sequenced, Message, SessionIndex) -> Bool
 
     package init(

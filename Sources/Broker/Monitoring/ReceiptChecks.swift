@@ -42,8 +42,8 @@ struct ReceiptChecks {
         var checks: [Check] = []
         /// The ping that the client has not answered yet. Its pong will confirm the first `count` entries of `checks`.
         var ping: (number: UInt64, count: Int)?
-        /// When the client must have answered the ping. If it has not, the node measures how much output is queued for
-        /// the client.
+        /// The deadline for the client's pong. If the client misses the deadline, the node measures how much output is
+        /// queued for that client.
         var due: MonotonicTime
     }
 
@@ -77,8 +77,8 @@ struct ReceiptChecks {
         return due
     }
 
-    /// Handles a client's pong for the ping `number`. Removes and returns the checks that were added before that ping
-    /// was sent, because the client has now read their messages.
+    /// Handles a client's pong for the ping `number`. The pong proves that the client has read all messages sent before
+    /// the ping. Removes and returns the checks for those messages.
     mutating func answered(_ connection: ConnectionID, _ number: UInt64, at now: MonotonicTime) -> [Check] {
         guard let ping = clients[connection]?.ping, ping.number == number else { return [] }
         let passed = Array(clients[existing: connection].checks.prefix(ping.count))

@@ -28,8 +28,8 @@ struct Trace {
     var isReady = false
     /// Whether the traced user is connected to any node.
     var hasFoundUser = false
-    /// For each unreachable node, whether the user that this trace follows was connected to it. A node has no entry if
-    /// the answer is unknown.
+    /// For each unreachable node, whether the traced user was connected to that node. A node has no entry if this is
+    /// unknown.
     var formerNodes: [NodeID: Bool] = [:]
     /// The unreachable nodes whose users this trace has already reported to the operator.
     var describedNodes: Set<NodeID> = []
@@ -101,8 +101,8 @@ struct Trace {
         .map(\.value)
     }
 
-    /// Returns the traced messages whose time for reaching all nodes has run out, whether or not they have arrived.
-    /// Each message is returned only once.
+    /// Returns the messages that have been traced for at least `arrivalLimit`, and so should have reached all nodes by
+    /// now. It does not check whether they have. Each message is returned only once.
     mutating func newlyOverdueMessages(at now: MonotonicTime) -> [Journey] {
         var due: [Journey] = []
         for index in messages.indices

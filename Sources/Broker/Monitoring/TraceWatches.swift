@@ -281,8 +281,8 @@ package struct TraceWatches {
     /// Sends the results of `checks` to the traces that asked for them. A check pings a client to find out whether the
     /// client is reading its messages.
     ///
-    /// A trace's first report, on the state of its subscribers, waits for some of these checks. When the last of them
-    /// is done, this method marks that report as complete.
+    /// A trace begins with a report on the state of the subscribers. That report needs the checks marked `isAwaited`.
+    /// Once they have all finished, this method marks the report as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {

@@ -214,7 +214,8 @@ package struct Traces {
         }
     }
 
-    /// Handles an event in which another node reports who was connected to `node` before `node` became unreachable.
+    /// Handles a report about the users who were connected to `node`. The report comes from another node, because
+    /// `node` is unreachable.
     ///
     /// - Returns: true if the event should be hidden from the operator.
     private func noteFormerUsers(_ event: TraceEvent, of node: NodeID, _ trace: inout Trace) -> Bool {
@@ -222,7 +223,7 @@ package struct Traces {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Several nodes may report which users the unreachable node had. Show only the first report.
+        // Several nodes may report which users were connected to the unreachable node. Show only the first report.
         return trace.members[node]?.problem == nil || !trace.describedNodes.insert(node).inserted
     }
 

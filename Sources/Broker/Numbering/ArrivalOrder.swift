@@ -41,8 +41,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Appends a later report from the same node. If an intervening report was lost, first adds the messages that it
-    /// covered: those between `end` and `later.start`.
+    /// Appends a later report from the same node. If a report in between was lost, there is a gap from `end` to
+    /// `later.start`. This method then adds the messages in that gap first.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -59,8 +59,9 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // If `steps` is too long, drop its oldest elements. Consecutive elements marked `isUnordered` may have arrived
-        // in any order, so drop all of them or none. Otherwise `start` could become a position that the node never had.
+        // If `steps` is too long, drop its oldest elements and move `start` past them. Consecutive elements marked
+        // `isUnordered` may have arrived in any order, so drop all of them or none. Otherwise, `start` could include
+        // one message but leave out another that arrived earlier.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)

@@ -31,8 +31,8 @@ package struct NumberedHistory: Sendable {
 
 /// The answer to a ``NumberedHistory``.
 package struct NumberedPage: Sendable {
-    /// The messages that were read. If no node could find the ``Bookmark`` at which the read was to start, the page's
-    /// ``TopicPage/number`` is nil.
+    /// The messages that were read. The page's ``TopicPage/number`` is nil if no node could find the read's starting
+    /// ``Bookmark``.
     package let page: TopicPage
     /// The position just after the topic's newest message.
     package let newest: Bookmark

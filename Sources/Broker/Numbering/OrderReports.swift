@@ -1,7 +1,7 @@
 import Model
 
-/// Tells the other nodes in which order this event loop receives a topic's messages. This applies only to topics whose
-/// messages the node numbers.
+/// Tells the other nodes in which order this event loop receives a topic's messages. This applies only to topics with
+/// numbered messages.
 ///
 /// A client may resume on another node with a ``Bookmark`` from this node. The other node then uses the reported order
 /// to convert the bookmark into a cursor.
@@ -24,7 +24,8 @@ package struct OrderReports {
 
     package init() {}
 
-    /// Starts a report with the topic's current offsets, unless a report for the topic is already waiting to be sent.
+    /// Begins a new report of the order in which the topic's messages arrive, starting from the topic's current
+    /// offsets. Does nothing if the topic already has an unsent report.
     mutating func startReport(_ topic: TopicState, _ turn: inout Turn) {
         guard unsent[topic.name]?.generation != topic.definition.generation else { return }
         if unsent.isEmpty { turn.schedule(.orderReports, at: lastSent + Self.pause) }
@@ -52,7 +53,8 @@ package struct OrderReports {
     }
 
     /// Sends the queued reports to `nodes`. Each report says in which order a topic's messages arrived on this node.
-    /// Also renews the reports of up to `limit` topics, because peers forget an order unless it is reported regularly.
+    /// Peers forget this information unless it is refreshed regularly, so this method also sends renewals for up to
+    /// `limit` topics.
     package mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {

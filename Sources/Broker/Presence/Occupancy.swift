@@ -55,8 +55,8 @@ package struct Occupancy {
         guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
             !ownCounts.system.contains(name)
         else { return nil }
-        // A client may exceed `limit` a little if its IP address has few subscriptions. The count is per address rather
-        // than per user, because subscribers of ordinary topics can be anonymous.
+        // A client may exceed `limit` a little if only a few subscriptions come from its IP address. We count by
+        // address instead of by user, because subscribers of non-system topics can be anonymous.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
         return total < limit + extra ? nil : .presenceLimit(limit)
     }
@@ -68,8 +68,8 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // If the subscriber has `observesUsers`, announce the new subscriber count at once. Such a subscriber may join
-        // as a member next. That join is announced without delay, and clients must see the new count first.
+        // A subscriber with `observesUsers` may be about to join the topic as a presence member. Joins are announced
+        // without delay, and clients must see the new subscriber count before the join. So announce the count at once.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }

@@ -20,8 +20,8 @@ package struct Presence {
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
     private var earlierObservers = EarlierObservers()
-    /// For each topic, the latest event that its observers have not been sent. In a topic with many members, they get
-    /// the number of members after a delay, instead of an event for each join and leave.
+    /// For each topic, the latest presence event that was withheld from the observers. If a topic has many members, its
+    /// observers do not get an event for each join and leave. They get the member count after a delay.
     private var withheld: [TopicName: PresenceEvent] = [:]
     /// The topics whose member count was sent early, without waiting for the `.presenceCount` timer. That timer is
     /// still running.
@@ -102,9 +102,9 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // `departures` queues the members that have left but whose departure has not been announced yet. To keep the
-        // queue bounded, announce one departure for each join, normally the oldest. But if this connection is rejoining
-        // the topic and its own departure is still queued, announce that one: it must come before the join.
+        // Departures of members wait in a queue until they are announced. To keep that queue bounded, announce one
+        // departure for each join. If this connection's own departure from the topic is still queued, pick it, because
+        // it must come before the new join. Otherwise pick the oldest departure.
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))
@@ -163,7 +163,7 @@ package struct Presence {
                 "\"state\" has \(state.count) bytes; it may have at most \(settings.presence.stateBytes)")
             return turn.refuse(refusal, participant.connection, reference)
         }
-        // If the member has no state yet, setting one counts as part of joining. The rate limit does not apply.
+        // A member's first state is exempt from the rate limit, because setting it is part of joining the topic.
         let isFirst = entry.state.isEmpty && !state.isEmpty
         guard isFirst || rates.charge(participant, in: name, at: turn.now.monotonic) else {
             return turn.refuse(.rateLimited, participant.connection, reference)
@@ -179,8 +179,8 @@ package struct Presence {
     /// - Returns: false if the limit is exceeded.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         guard let names = members[participant.connection]?.keys else { return true }
-        // Check the limits before sorting the names. Sorting is slow, and a client could otherwise keep the loop busy
-        // by repeating a refused login.
+        // Check the rate limits before the slow sorting below. Otherwise a client that is over the limit could keep the
+        // event loop busy sorting, just by trying to log in again and again.
         guard names.allSatisfy({ rates.allows(participant, in: $0, at: now) }) else { return false }
         return names.sorted().allSatisfy { rates.charge(participant, in: $0, at: now) }
     }
@@ -242,9 +242,9 @@ package struct Presence {
         // If the topic has no observers, drop any earlier event that is waiting in `withheld`. That event is now
         // outdated, and must not reach a client that starts observing later.
         guard let observers = observers[name] else { return dropWithheld(name, &turn) }
-        // A client fetches the whole member list whenever it gets a member count and then an event. To limit these
-        // fetches, send the count ahead of its timer at most once. If that has already happened and another event is
-        // withheld, withhold this event too until the timer fires.
+        // If events were withheld, the code below sends the member count early, before the next event. That makes each
+        // client fetch the whole member list, so allow it only once per `countDelay`. If a second early count would be
+        // needed, withhold this event too.
         let mustWait = withheld[name] != nil && earlyCounts.contains(name)
         guard event.count <= settings.presence.listedMembers, !mustWait else {
             if withheld.updateValue(event, forKey: name) == nil, !earlyCounts.contains(name) {
@@ -277,8 +277,8 @@ package struct Presence {
         guard let event = withheld.removeValue(forKey: name) else { return }
         for connection in observers[name] ?? ConnectionList() {
             turn.emit(.notify(connection, .presenceCount(name, event.count)))
-            // If the topic again has few enough members to list them, also send a presence event. Clients fetch the
-            // member list after an event, but not after a count.
+            // If the topic has shrunk enough for its members to be listed again, also send a presence event. Only an
+            // event makes clients fetch the member list; a count does not.
             if event.count <= settings.presence.listedMembers { turn.emit(.notify(connection, .presence(event))) }
         }
     }
@@ -301,7 +301,8 @@ package struct Presence {
     }
 
     /// Counts one change towards the client's rate limit for presence changes. Call this when the client ends or
-    /// replaces a subscription. Does nothing if other clients could not see the subscription.
+    /// replaces a subscription. It applies only if the subscription was visible to other clients, as a member or in a
+    /// subscriber count.
     mutating func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
     ) {

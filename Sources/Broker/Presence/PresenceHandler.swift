@@ -172,8 +172,8 @@ final class PresenceHandler {
         presence.userChanged(participant, from: previous, &turn)
     }
 
-    /// Keeps a subscriber as a member or an observer of a deleted topic. Called for each subscription that waits for
-    /// the topic to be created again.
+    /// Keeps a subscriber's presence (as member or observer) after its topic is deleted. Called for each subscription
+    /// that stays open in case the topic is created again.
     func retainAfterDeletion(of topic: TopicDefinition, _ participant: Participant, _ turn: inout Turn) {
         presence.retainAfterDeletion(of: topic, participant, &turn)
     }
@@ -201,8 +201,8 @@ final class PresenceHandler {
 
     /// Returns the reason why a subscription with these options cannot be added; nil if it can.
     func refusal(of options: OccupancyOptions, for filter: TopicFilter, from address: AddressKey) -> Refusal? {
-        // Check for `.counted` here, because calling a method of `presence` would copy all its state. Most
-        // subscriptions do not have this option.
+        // Only subscriptions with the option `.counted` can be refused, and they are rare. Skip the call for all
+        // others, because Swift copies the whole `presence` struct to make the call.
         options.contains(.counted) ? presence.refusal(of: options, for: filter, from: address) : nil
     }
 

@@ -259,7 +259,7 @@ final class Deliverer: RecordDeliverer {
     /// See ``WaitingInputs`` and ``DeliveryFence``.
     var isHeld: Bool { hasBacklog && backlog.records[backlog.start].sequence > limit }
 
-    /// The highest local sequence number that may be delivered now. Read it after taking records from the mailbox,
-    /// because another thread can hold records back at any time (``DeliveryFence``).
+    /// The highest local sequence number that may be delivered now. Another thread can lower this limit at any time
+    /// (``DeliveryFence``). So take the records from the mailbox first, and read the limit afterwards.
     private var limit: UInt64 { min(inputLimit, fence.limit) }
 }

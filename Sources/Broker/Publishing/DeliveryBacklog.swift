@@ -11,8 +11,8 @@ import Model
 ///
 /// Some work must wait until certain records are delivered; see ``Prerequisite`` and ``WaitingInputs``.
 package struct DeliveryBacklog {
-    /// Large messages take more work to deliver, so their receivers count more towards `receiversPerStep`. Each
-    /// receiver counts as one, plus one for every 4 KiB of the message.
+    /// Large messages take more work to deliver, so each full 4 KiB of a message counts as an extra receiver. For
+    /// example, sending 8 KiB to one receiver counts as 3 towards `receiversPerStep`.
     private static let bytesPerReceiver = 4_096
 
     /// Returns how much one receiver of a message counts towards `receiversPerStep`.
@@ -24,15 +24,15 @@ package struct DeliveryBacklog {
     /// number.
     let receiversPerStep: Int
 
-    /// The limit that applies instead of ``receiversPerStep`` when a request depends on an undelivered record and
-    /// cannot wait. Even then a limit is needed, because the output for all receivers stays in memory until the
-    /// ``Turn`` ends.
+    /// Replaces ``receiversPerStep`` when delivery is urgent. Delivery is urgent if a request needs an undelivered
+    /// record and cannot be postponed. Urgent delivery needs a limit too, because the output for all receivers stays in
+    /// memory until the ``Turn`` ends.
     var receiversPerUrgentTurn: Int { max(receiversPerStep, 16_384) }
 
     package private(set) var records: [Sequenced] = []
     /// The index of the first record that is not delivered yet.
     package private(set) var start = 0
-    /// Whether records were left in the mailbox at the last refill.
+    /// Whether the mailbox still had more records when the backlog was last filled from it.
     private(set) var hasMoreInMailbox = false
 
     package init(receiversPerStep: Int) { self.receiversPerStep = max(1, receiversPerStep) }

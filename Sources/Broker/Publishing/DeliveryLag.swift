@@ -23,7 +23,7 @@ struct DeliveryLag {
     /// The local sequence number of the marked record.
     private var mark: UInt64 = 0
     private var stepsSinceMark = 0
-    /// The local sequence number at which the latest overload ends.
+    /// The loop counts as overloaded until it has delivered the records up to this local sequence number.
     private(set) var overloadEnd: UInt64 = 0
     /// How many costly messages of each topic the loop has delivered during the overload.
     private var messageCounts: [TopicName: Int] = [:]
@@ -39,8 +39,8 @@ struct DeliveryLag {
     /// - Parameter checks: the work of matching the message against the subscriptions, as a number of checks.
     func postponement(_ sequence: UInt64, of topic: TopicDefinition, checks: Int) -> Postponement? {
         guard sequence < overloadEnd, checks >= limits.costlyChecks else { return nil }
-        // Choosing which subscribers to switch to the log is expensive, so do it only once every `burstMessages`
-        // messages.
+        // It is expensive to choose the subscribers that must read from the log. So choose them only once every
+        // `burstMessages` messages.
         guard let count = messageCounts[topic.name], count.isMultiple(of: limits.burstMessages) else { return nil }
         return ownerSteps[topic.owner, default: 0] >= limits.userSteps
             ? .users(withChecks: limits.costlyChecks) : .connections(withChecks: limits.costlyChecks)
@@ -68,9 +68,10 @@ struct DeliveryLag {
 
 /// Selects the subscribers of a topic that must stop getting live deliveries, and read from the log instead.
 enum Postponement {
-    /// The connections whose subscriptions need at least this many checks for each message.
+    /// Selects a connection if matching one message against its subscriptions takes at least this many checks.
     case connections(withChecks: Int)
-    /// The users whose subscriptions need at least this many checks for each message.
+    /// Selects a user's sessions if matching one message against all their subscriptions takes at least this many
+    /// checks.
     case users(withChecks: Int)
 
     /// Returns the sessions that must switch from live delivery to reading from the log.

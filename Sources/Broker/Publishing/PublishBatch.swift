@@ -16,8 +16,8 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
-        /// The size of the message in bytes, if it must wait for a row deletion in its table; otherwise 0. These bytes
-        /// count towards the connection's limit on pending data.
+        /// The size of the message in bytes if it is queued behind a row deletion in the same table; otherwise 0. These
+        /// bytes count towards the connection's limit on pending data.
         package var heldBytes = 0
 
         package init(

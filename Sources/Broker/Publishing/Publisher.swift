@@ -56,8 +56,8 @@ final class Publisher {
                 connection: connection, reference: reference, topic: publish.topic, acknowledgement: level)
         }
         if let refusal { return batch.refuse(entry, refusal) }
-        // Table rows, retained messages and schedule reports need more checks. This test catches all three, because a
-        // retained message always has headers, and a schedule report always goes to a system topic.
+        // Table rows, retained messages and schedule reports need more checks. Each fails one condition of this guard:
+        // a row does not go to a stream, a retained message has headers, and a report goes to a system topic.
         guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
             return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
         }

@@ -44,8 +44,8 @@ package struct FieldCatalog: Sendable {
         /// deeply to inspect.
         var isOpen = false
 
-        /// Whether a query may use any field name below this path. This is allowed if the messages read so far do not
-        /// show which fields exist there.
+        /// Whether every field name below this path is accepted in a query. This is the case when the messages read so
+        /// far do not show which fields exist there, so names cannot be checked.
         var letsAnyName: Bool { members.isEmpty && elements == nil && (isOpen || !isField) }
     }
 
@@ -61,8 +61,8 @@ package struct FieldCatalog: Sendable {
     /// The result of looking up a name.
     package enum Finding: Equatable, Sendable {
         case field(FieldPath)
-        /// The catalog does not list this field, but a message might have it. The object that would contain the field
-        /// was always null, empty or nested too deeply to inspect, or there were no messages at all.
+        /// The catalog cannot tell whether the field exists. Either there were no messages to inspect, or the field's
+        /// parent object was always null, empty or nested too deeply.
         case possible(FieldPath)
         /// The name matches several fields that differ only in case.
         case several([String])
@@ -197,8 +197,8 @@ package struct FieldCatalog: Sendable {
         guard let first = rest.first else { return candidates.append(Candidate(steps: steps, fit: fit)) }
         let node = nodes[fieldIndex]
         if node.letsAnyName {
-            // The structure of this value is unknown, so any name inside it matches (`.open`). One such match is
-            // enough.
+            // The structure of this value is unknown, so accept any field name inside it. Such a match is marked
+            // `.open`. Add at most one `.open` match to the candidates.
             if candidates.contains(where: { $0.fit == .open }) { return }
             return candidates.append(Candidate(steps: steps + rest, fit: .open))
         }

@@ -5,8 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// A name as it is written in a query. In an object, it selects the member with exactly this key. If there is
-        /// no such member, it ignores case. In an array, the name is read as an index.
+        /// A name as it is written in a query. In an object, the name selects a member by key. An exact match is tried
+        /// first, then a case-insensitive match. In an array, the name is read as an index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)
@@ -21,7 +21,8 @@ package struct FieldPath: Hashable, Sendable {
     /// Parses a name from an SQL query, such as `a.b[1].c`.
     package init(reading name: String) {
         var steps: [Step] = []
-        // Work on bytes, because a backward search through characters takes quadratic time for a run of flag emojis.
+        // Parse bytes instead of characters. The code below searches backwards, and on a `String` that takes quadratic
+        // time if the name contains many flag emojis in a row.
         for level in Array(name.utf8).split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false) {
             var rest = level
             var indexes: [Int] = []

@@ -19,7 +19,7 @@ struct ParsingQueue {
         let address: AddressKey
     }
 
-    /// The time that is charged for each byte of SQL. It is several times what parsing usually takes.
+    /// The assumed time to parse one byte of SQL, used for rate limiting. Real parsing is usually several times faster.
     static let timePerByte: Duration = .microseconds(2)
     /// How many bytes of SQL the loop parses without a pause. The last statement can exceed this limit.
     private static let burstBytes = 16_384

@@ -21,8 +21,9 @@ package struct Query: Sendable {
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
     /// again when they change. The query ends when it is cancelled or reaches one of its own limits.
     package var isLive: Bool
-    /// Whether a live query that must recompute its whole result runs again when new messages arrive. Examples are
-    /// queries that group, sort, join or limit their rows. If false, such a query ends after its first result.
+    /// Whether to recompute the whole result when new messages arrive. This applies to live queries that cannot be
+    /// updated row by row, for example because they group, sort, join or limit their rows. If false, such a query ends
+    /// after its first result.
     package var repeatsAggregates = true
     /// Whether the query was started by a schedule.
     package var isOfSchedule = false
@@ -132,7 +133,7 @@ package struct QueryTask: Sendable {
     package let query: Query
     /// The parsed statement.
     package let statement: SQLStatement
-    /// All topics in the query. The session may read all of them.
+    /// All topics in the query. The session has permission to read each of them.
     package let topics: [TopicDefinition]
     /// The principal whose permissions determine which rows the query sees; nil if all rows are readable.
     package let viewer: Principal?

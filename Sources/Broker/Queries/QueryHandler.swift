@@ -51,7 +51,7 @@ final class QueryHandler {
         queries.pause(connection, afterParsing: next.query.sql, &turn)
     }
 
-    /// Starts the queries that waited because the event loop had parsed a lot of SQL.
+    /// Starts the queries that were postponed when the event loop reached its limit on SQL parsing.
     func parsingIsDue(_ length: ParsingQueue.Length, _ turn: inout Turn) {
         while let connection = parsing[existing: length].next(&turn) {
             guard let sessionIndex = context.sessions.index(of: connection) else { continue }
@@ -254,8 +254,8 @@ extension Query {
 }
 
 extension Principal {
-    /// Whether this principal can read every table row that `other` can read. Only their user names and groups are
-    /// compared, because a row lists its readers in those two ways.
+    /// Whether this principal can read every table row that `other` can read. A row grants access by user name or by
+    /// group, so only user names and groups are compared.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

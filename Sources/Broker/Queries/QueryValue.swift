@@ -8,7 +8,7 @@ package enum QueryValue: Sendable, Hashable {
     case integer(Int64)
     case real(Double)
     case text(String)
-    /// An object or array from a message, byte for byte.
+    /// A JSON object or array, exactly as it appears in the message.
     case json([UInt8])
     case blob([UInt8])
 

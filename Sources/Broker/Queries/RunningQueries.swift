@@ -12,9 +12,9 @@ package struct RunningQueries {
 
     /// The connections that may not start a query yet. See ``pause(_:afterParsing:_:)``.
     private var pausedConnections: Set<ConnectionID> = []
-    /// Limits the rate at which each connection's SQL is parsed. Every query moves the connection's time forward by
-    /// ``ParsingQueue/timePerByte`` for each byte. If that time gets too far ahead of the clock, the connection's next
-    /// query must wait until then.
+    /// One timestamp per connection, used to limit the rate at which its SQL is parsed. Each byte of SQL adds
+    /// ``ParsingQueue/timePerByte`` to the timestamp. If the timestamp gets too far ahead of the clock, the
+    /// connection's next query waits until the clock catches up.
     private var parsingEnds: [ConnectionID: MonotonicTime] = [:]
 
     /// How many bytes of SQL a connection can send before it must pause.
@@ -169,7 +169,7 @@ package struct RunningQuery {
     let viewer: Principal?
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false
-    /// One more than the number of the last chunk that was sent; 0 before the first chunk.
+    /// The number of the next chunk to send, counted from 0.
     package fileprivate(set) var chunks = 0
 
     package init(

@@ -8,7 +8,9 @@ enum SQLFormats {
     /// The characters that can appear between `%` and the conversion letter.
     private static let modifiers = Set("-+ #!,0123456789*.l".utf8)
 
-    /// - Throws: an error that explains why a format is not allowed.
+    /// Checks the format strings in a statement's function calls.
+    ///
+    /// - Throws: an error that explains why a format string is not allowed.
     static func check(_ tokens: [SQLToken], of sql: [UInt8]) throws(SQLError) {
         for (index, token) in tokens.enumerated() where functions.contains(where: token.name.isSameSQLName) {
             let call = tokens[index...].prefix(4).dropFirst()

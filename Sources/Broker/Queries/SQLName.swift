@@ -35,7 +35,8 @@ struct SQLQualifiers {
         return node
     }
 
-    /// Finds the longest name that `parts` begins with. Returns the name's number, and how many parts it covers.
+    /// Finds the longest stored name that is a prefix of `parts`. Returns the number that identifies the name, and how
+    /// many elements of `parts` it matches.
     func longestPrefix(of parts: ArraySlice<String>) -> (number: Int, partCount: Int)? {
         var longest: (number: Int, partCount: Int)?
         var node = 0

@@ -5,7 +5,8 @@ extension SQLParser {
         let name: SQLName
     }
 
-    /// A reference with its path as bytes, which are much faster to hash than a `String`.
+    /// A hash key for a `SQLStatement.Reference`. The path is stored as bytes, because hashing a `String` is much
+    /// slower.
     private struct ReferenceKey: Hashable {
         let tables: [Int]
         let path: [UInt8]
@@ -81,8 +82,8 @@ extension SQLParser {
         return visible
     }
 
-    /// For each `SELECT`, whether it can use columns from a source that is not a topic, such as a subquery. A nested
-    /// `SELECT` can also use the sources of its `parent` scope.
+    /// For each `SELECT`, whether it reads from anything other than topics, for example from a subquery. A nested
+    /// `SELECT` inherits the sources of its `parent` scope.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(SQLName(table.table.name)) {

@@ -147,8 +147,9 @@ struct SQLParser {
         inner.isInner = true
         if let next = token(), ["SELECT", "WITH", "VALUES"].contains(next.keyword) {
             if frame.clause == .from { scopes[frame.scope].hasOtherSources = true }
-            // Choose the outer scope whose columns the subquery can use. In a `FROM` or `WITH` clause, a subquery
-            // cannot use the columns of the `SELECT` that the clause belongs to.
+            // Choose the outer scope whose columns the subquery can see. Normally that is the enclosing `SELECT`. A
+            // subquery in `FROM` skips that `SELECT` and sees the next scope out. A subquery in `WITH` sees no outer
+            // scope.
             let parent: Int? =
                 switch frame.clause {
                 case .with: nil

@@ -76,8 +76,8 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// A number that is the same for all parts of one responder's answer; nil for other messages. It is a hash with a
-    /// random key, so a client cannot choose it.
+    /// Identifies the answer that this message belongs to; nil if the message is not a responder's reply. All parts of
+    /// one answer have the same value. The value is a randomly seeded hash, so a client cannot choose it.
     package var series: Int? {
         guard case .reply(let request, _, _, let responder) = self else { return nil }
         var hasher = Hasher()
@@ -349,7 +349,8 @@ extension ByteReader {
         guard let message = record.message, message.topic == topic, message.offset > 0 else {
             throw .invalid("peer message record")
         }
-        // The message is only delivered, not stored in this node's log, so it has no local sequence number.
+        // Use 0 as the local sequence number. This node passes the message on to a client without storing this copy in
+        // its log.
         return GroupDelivery(
             id: DeliveryID(id), connection: connection, session: session, key: key, attempt: attempt,
             item: Sequenced(sequence: 0, record: record))

@@ -37,8 +37,8 @@ final class RequestHandler {
     > {
         let principal = context.sessions[sessionIndex].principal
         guard let topic = context.find(name, &turn) else {
-            // SQLatte clients send requests to `$query/translate` to translate natural language into SQL. They need to
-            // know if that service is missing. So report this topic as unknown even to a user who has no rights on it.
+            // SQLatte clients use the topic `$query/translate` to turn natural language into SQL, and need to know
+            // whether that service exists. So every user is told that this topic is missing, regardless of permissions.
             return .failure(
                 name == .translations ? .topicUnknown(name) : authorizer.refusalOfMissing(name, .write, for: principal))
         }

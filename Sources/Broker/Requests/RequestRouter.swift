@@ -130,8 +130,8 @@ package struct RequestRouter {
         }
         responders[existing: request.topic].edit(address.session) { $0.requests.insert(number) }
         requests[existing: number].responder = address
-        // Send the permissions only if the responder's node can compare them, which needs wire version 11. Responders
-        // on older nodes are easy to recognize: they have no topic generation.
+        // Send the topic's permissions only if the responder's node can compare them with its own copy. That needs wire
+        // version 11. If the responder's `generation` is nil, its node runs an older version.
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,

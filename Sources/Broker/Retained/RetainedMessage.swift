@@ -43,8 +43,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the row that stores a message in the table `$retained`. The row keeps the message's headers, but replaces
-    /// the header ``marker`` with a header that holds the payload. So the row has no more headers than the message.
+    /// Builds the row that stores a message in the table `$retained`. The row keeps the message's headers, and stores
+    /// the payload in one more header. The header ``marker`` is dropped, so the number of headers does not grow.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)

@@ -44,7 +44,8 @@ package struct Pacing {
         return true
     }
 
-    /// Ends a pause in reading from a connection, or extends the pause if the connection is still over its rate limit.
+    /// Resumes reading from a paused connection. If the connection is still over its rate limit, extends the pause
+    /// instead.
     package mutating func holdEnds(_ connection: ConnectionID, _ turn: inout Turn) {
         guard paces[connection] != nil else { return }
         if let later = paces[existing: connection].release(at: turn.now.monotonic) {

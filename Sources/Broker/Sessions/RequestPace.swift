@@ -28,7 +28,8 @@ struct RequestPace {
     /// The result of counting a request.
     enum Verdict: Equatable {
         case within
-        /// Stop reading from the connection, and call ``RequestPace/release(at:)`` at `until` or later.
+        /// The connection is over its rate limit. Stop reading from it until the given time, then call
+        /// ``RequestPace/release(at:)``. `beginsExcess` is true if it was within the limit before this request.
         case hold(until: MonotonicTime, beginsExcess: Bool)
     }
 

@@ -29,7 +29,8 @@ package struct Session {
     var isCongested = false
     /// True until the client logs in. Until then, the client can only log in, ping or close the connection.
     var isUnauthenticated = false
-    /// Whether the session has closed, and only its feeds remain. See ``ClosedSessions``.
+    /// Whether the session has closed. A closed session stays in memory until ``ClosedSessions`` has removed its
+    /// per-topic state (its feeds).
     var isClosed = false
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
@@ -114,8 +115,8 @@ package struct Session {
         consumerRequests.bytes += bytes
     }
 
-    /// Notes that a consumer request has been answered. The session knows only the total size of its consumer requests,
-    /// not the size of each one. So the total stays the same until all of them are answered, and then drops to 0.
+    /// Notes that a consumer request has been answered. `consumerRequests.bytes` is reset only when the last request is
+    /// answered, because the session does not track the size of each request.
     mutating func completeConsumerReply() {
         completeDeferredReply()
         consumerRequests.count -= 1

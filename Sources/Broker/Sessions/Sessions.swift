@@ -44,7 +44,7 @@ package struct Sessions {
         return SessionIndex(rawValue: connection.index)
     }
 
-    /// A session that is open, or that has closed but still has feeds.
+    /// The session at this index, which must exist. A closed session still exists until its last feed is removed.
     package subscript(session: SessionIndex) -> Session {
         @inline(__always) _read { yield storage[Int(session.rawValue)]! }
         _modify { yield &storage[Int(session.rawValue)]! }
@@ -67,8 +67,8 @@ package struct Sessions {
         return insert(session)
     }
 
-    /// Adds a session without setting up a rate limit. Call it directly for a branch (an additional session on a
-    /// connection).
+    /// Adds a session without setting up a rate limit. Use this method for branches, which are additional sessions on
+    /// an existing connection.
     @discardableResult
     package mutating func insert(_ session: consuming Session) -> SessionIndex {
         let index = SessionIndex(rawValue: session.connection.index)
@@ -89,7 +89,8 @@ package struct Sessions {
         storage[Int(session.rawValue)] = nil
     }
 
-    /// Like ``remove(_:_:)``, but keeps the session's feeds at its index. ``index(of:)`` no longer finds the session.
+    /// Removes a session like ``remove(_:_:)``, but leaves a closed placeholder at `index` to hold the session's feeds.
+    /// ``index(of:)`` does not find the placeholder.
     mutating func closeKeepingFeeds(_ index: SessionIndex, _ turn: inout Turn) {
         let old = self[index]
         remove(index, &turn)
@@ -153,8 +154,8 @@ package struct Sessions {
     /// Grows whenever the principal of a session may have gained a right.
     private(set) var rightsVersion: UInt64 = 0
 
-    /// Changes the principal of a session, but keeps its ``Principal/grants``. Grants belong to the session's
-    /// subscriptions, not to its user.
+    /// Changes the principal of a session, but keeps the old ``Principal/grants``. A grant is an extra right that comes
+    /// with a subscription, so it does not depend on the user.
     package mutating func setPrincipal(_ principal: Principal, of session: SessionIndex) {
         forgetUser(of: session)
         let grants = self[session].principal.grants

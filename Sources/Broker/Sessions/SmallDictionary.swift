@@ -33,7 +33,8 @@ struct SmallDictionary<Key: Hashable, Value> {
     /// Like ``contains(_:)``. It is `mutating` only because the compiler would otherwise copy the first entry.
     mutating func containsWithoutCopying(_ key: Key) -> Bool { contains(key) }
 
-    /// Like the subscript. It is `mutating` only because the compiler would otherwise copy the whole session.
+    /// Returns the value for `key`. This method changes nothing. It is marked `mutating` to keep the compiler from
+    /// copying the whole `Session` that contains the dictionary.
     mutating func valueWithoutCopying(forKey key: Key) -> Value? { self[key] }
 
     subscript(key: Key) -> Value? {

@@ -31,8 +31,8 @@ enum Deadline: Hashable {
     /// A node has been unreachable for too long. The requests that were routed to it now fail.
     case cutOff(NodeID)
     case groups
-    /// A client cannot join a queue group until this event loop has read the log record that stores the group. It is
-    /// time to check again whether the loop has got that far.
+    /// It is time to check again whether this event loop has read a queue group's record from the log. Until it has,
+    /// the client cannot join the group.
     indirect case groupRecord(SubscribeTask.ID, sequence: UInt64)
     /// It is time to check whether delayed messages (``HeldDeliveries``) can now be sent to group members.
     case heldDeliveries

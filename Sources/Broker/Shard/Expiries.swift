@@ -51,8 +51,8 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// The sort key for items that expire at the same time. Such items always have different keys. A `request` shares
-    /// its key with its `requestPause`, but the pause always expires earlier.
+    /// The sort key for items that expire at the same time. There are no ties: a `request` and its `requestPause` have
+    /// the same key, but the pause always expires earlier.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),

@@ -66,7 +66,7 @@ package struct Latencies: Equatable, Sendable {
     /// Whether any measurements have started but not finished. ``sent(at:)`` finishes them.
     package var isPending: Bool { !pending.isEmpty }
 
-    /// Starts to measure the delivery of a message to `count` subscribers.
+    /// Starts timing how long a message takes to reach `count` subscribers.
     package mutating func noteDelivery(of record: Record, isOwn: Bool, to count: UInt64) {
         guard count > 0 else { return }
         let startTime = record.time.wall.milliseconds.multipliedWithSaturation(by: 1_000_000)

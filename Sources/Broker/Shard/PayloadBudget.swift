@@ -41,7 +41,8 @@ package final class PayloadBudget: Sendable {
         if bytes > 0 { used.subtract(bytes, ordering: .relaxed) }
     }
 
-    /// Returns what happens to a message for which the loop has no room; nil if the message cannot be refused.
+    /// Decides how to refuse a message when the event loop has no room for it. Returns nil if this kind of message must
+    /// always be accepted.
     package static func refusal(of message: PeerMessage) -> Outcome? {
         switch message {
         case .reply(let id, _, _, let session), .failed(let id, _, let session):

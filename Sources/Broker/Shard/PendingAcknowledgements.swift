@@ -62,10 +62,10 @@ package struct PendingAcknowledgements {
         return nil
     }
 
-    /// Drops the replies that wait for replicas if their connection has closed. Otherwise, a client could bypass the
-    /// limit for each connection by reconnecting.
+    /// Removes the replies for closed connections from the queue that waits for replication. The limit on waiting
+    /// replies applies per connection, so a client could otherwise bypass it by reconnecting.
     ///
-    /// Call this after each ``append(_:_:of:_:_:_:)``. It scans the replies only when their number has doubled.
+    /// Call this after each ``append(_:_:of:_:_:_:)``. It scans the queue only when the number of replies has doubled.
     package mutating func dropAbandonedReplies(isOpen: (ConnectionID) -> Bool) {
         replicated.sweepIfDue { entry in
             guard case .reply = entry.content else { return false }
@@ -107,9 +107,9 @@ package struct PendingAcknowledgements {
         private var entries = Deque<Entry>()
         /// An upper bound for the sequence numbers of the entries.
         private var highest: UInt64 = 0
-        /// A lower bound for the start times of the entries.
+        /// A lower bound: every entry's `startTime` is at or after this time.
         private(set) var earliest = MonotonicTime.distantFuture
-        /// The number of entries at which the next sweep is due.
+        /// When `entries` grows to this size, `sweepIfDue` removes the abandoned entries.
         private var sweepCount = PendingAcknowledgements.minimumSweepCount
 
         init(through: UInt64) { self.through = through }

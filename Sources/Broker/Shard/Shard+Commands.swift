@@ -9,12 +9,14 @@ extension Shard {
 
     /// Processes requests in order. Consecutive publishes get their sequence numbers as one batch.
     ///
-    /// - Parameters:
-    ///   - mayStopEarly: if false, a request that depends on undelivered records (``Prerequisite``) is refused. If
-    ///     true, processing stops at that request instead. Processing then also stops at a second request to
-    ///     authenticate. While too many topic changes are pending, it stops at any request that could change a topic.
-    ///   - arrival: the local sequence number of the node's newest record when the requests arrived. The requests do
-    ///     not wait for later records. When you retry the requests, pass the same number again.
+    /// If `mayStopEarly` is true, processing stops before any of these requests:
+    /// - A request that depends on undelivered records (``Prerequisite``). If `mayStopEarly` is false, such a request
+    ///   is refused.
+    /// - The second authentication request in `requests`.
+    /// - A request that could change a topic, if too many topic changes are already pending.
+    ///
+    /// - Parameter arrival: the local sequence number of the node's newest record when the requests arrived. The
+    ///   requests do not wait for later records. When you retry the requests, pass the same number again.
     /// - Returns: the number of processed requests. It is 0 if the first request must wait.
     @discardableResult package func execute(
         _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: UInt64 = .max,
@@ -26,8 +28,8 @@ extension Shard {
         var publishes = publisher.beginBatch()
         var count = 0
         var hasToken = false
-        // Most requests are publishes that can run at once. Read only their fields, because copying a whole request
-        // costs as much as checking it.
+        // Access each request by index, to avoid copying it. Most requests are publishes that can run at once, and
+        // copying one would take as long as checking it.
         for index in requests.indices {
             let (connection, command) = (requests[index].connection, requests[index].request.command)
             if mayStopEarly, context.ledger.hasTopicChangeBacklog, mayChangeTopic(command) { break }
@@ -209,9 +211,8 @@ extension Shard {
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
-        // Older nodes do not support ``UserInstruction``, so an instruction sent to one is always lost. That is
-        // harmless, because instructions do not apply to their clients. So report a loss only if all nodes support
-        // instructions.
+        // Report a lost instruction only if all nodes support ``UserInstruction``. An older node can never receive an
+        // instruction. That loss is harmless, because instructions do not apply to an older node's clients.
         case .instruction: if context.ledger.lowestWireVersion >= peerMessage.needs { sessionHandler.instructionLost() }
         case .numbering, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break
@@ -231,8 +232,8 @@ extension Shard {
     /// Whether the shard has taken records from the mailbox that it has not delivered yet.
     package var hasBacklog: Bool { deliverer.hasBacklog }
 
-    /// Stops deliveries after the record with this local sequence number, so that they do not overtake the
-    /// ``WaitingInputs``. Pass nil when no input waits.
+    /// Holds back all records with a local sequence number above `sequence`. This lets the loop run its
+    /// ``WaitingInputs`` before it delivers those records. Pass nil when no input is waiting.
     package func holdRecords(after sequence: UInt64?) { deliverer.holdRecords(after: sequence) }
 
     /// Whether delivery is paused so that the next record does not overtake an earlier input to this event loop. See

@@ -186,7 +186,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         context.sessions.index(of: session).flatMap { context.sessions[$0].root } ?? session
     }
 
-    /// Whether a read is for a consumer. A session has at most one consumer, which waits only for its latest read.
+    /// Whether a log read is for a consumer. A session has at most one consumer, and that consumer needs only the
+    /// result of its latest read.
     package func isForConsumer(_ id: ReadID) -> Bool {
         if case .consumer = agenda.purpose(of: id) { true } else { false }
     }

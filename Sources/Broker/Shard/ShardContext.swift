@@ -7,7 +7,8 @@ protocol RecordDeliverer: AnyObject {
     /// progress.
     func deliverPending(_ turn: inout Turn)
 
-    /// Delivers waiting records up to the ``DeliveryFence``, with a higher work limit than one delivery step.
+    /// Delivers waiting records, except those that the ``DeliveryFence`` holds back. This call may do more work than a
+    /// normal delivery step.
     func deliverUrgently(_ turn: inout Turn)
 }
 
@@ -177,14 +178,15 @@ package final class ShardContext {
     /// consumer. Does nothing if a delivery is already in progress.
     func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
 
-    /// Delivers waiting records for a request that cannot wait. Records can remain if the backlog is long.
+    /// Delivers pending records now, so that an urgent request can run. If the backlog is long, some records may remain
+    /// undelivered.
     func deliverUrgently(_ turn: inout Turn) { recordDeliverer?.deliverUrgently(&turn) }
 
-    /// Returns the number to compare with this event loop's limit on presence entries, before `user` adds an entry.
-    /// Each topic member, responder and group member has one entry.
+    /// Returns how many presence entries count towards this event loop's limit when `user` wants to add one. Each topic
+    /// member, responder and group member has one entry.
     ///
-    /// Normally, the result is the number of entries on the loop. For a user who has only a few entries, the result is
-    /// lower. Such a user can then add entries even after other users have used up the limit.
+    /// Normally, all entries on the loop count. If the user has only a few entries, a reserve is subtracted from the
+    /// total. Such a user can then add entries even after other users have used up the limit.
     func announcedCount(for user: String) -> Int {
         guard let (total, own) = announcementCounter?.announcementCounts(of: user) else { return 0 }
         return max(0, total - reserve(beyond: settings.presence.perLoop, forUserWith: own))

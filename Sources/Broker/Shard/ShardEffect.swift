@@ -93,8 +93,8 @@ package enum ShardEffect: Sendable {
     /// Closes a connection because the node is short of memory, without waiting for the client. The client must receive
     /// no further output.
     case evict(ConnectionID)
-    /// The shard no longer needs the index of a closed connection. This effect occurs only if the shard had kept the
-    /// index (``Shard/keepsIndex(of:)``).
+    /// Releases the index of a closed connection for reuse. The shard emits this effect only if it still needed the
+    /// index when the connection closed (see ``Shard/keepsIndex(of:)``).
     case freeIndex(ConnectionID)
 }
 

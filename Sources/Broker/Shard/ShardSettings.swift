@@ -56,9 +56,9 @@ package struct ShardSettings: Sendable {
         /// The maximum total number of entries in the `since` cursors of one connection; default 100,000. A cursor has
         /// one entry for each partition of a topic.
         ///
-        /// The first 128 entries of each cursor do not count towards this limit. The exception is a wildcard
-        /// subscription with a cursor for each topic. During its setup, every entry counts. Afterwards, every entry
-        /// still counts for topics that are unknown or that the client may not read.
+        /// Normally, the first 128 entries of each cursor are exempt. But if a wildcard subscription has a separate
+        /// cursor for each topic, nothing is exempt during its setup. After the setup, the exemption applies only to
+        /// known topics that the client may read.
         package var pendingCursorEntries = 100_000
         /// The maximum number of pending requests per connection; default 10,000.
         package var pendingRequests = 10_000
@@ -106,15 +106,18 @@ package struct ShardSettings: Sendable {
         /// An event loop is overloaded if it does this many steps of work while one record waits for delivery. The
         /// default is 500,000 steps, which take 0.2 to 1 s.
         package var steps = 500_000
-        /// How many messages of a topic an overloaded loop still delivers live before it makes subscribers catch up
-        /// from the log; default 16. For only a few messages, reading the log would cost more than live delivery.
+        /// An overloaded loop delivers this many messages of a topic directly; default 16. After that, it makes the
+        /// subscribers catch up from the log. For just a few messages, direct delivery is cheaper than reading the log.
         package var burstMessages = 16
-        /// An overloaded event loop makes connections with many subscriptions read from the log. Once the loop has
-        /// spent this many steps on one owner's topics, it gets stricter for those topics: it counts subscriptions per
-        /// user instead of per connection. Default 4 million.
+        /// How much work an overloaded event loop spends on one owner's topics before it treats their subscribers more
+        /// strictly; default 4 million steps (see ``DeliveryLag``).
+        ///
+        /// At first, the loop stops live delivery only to connections that have many subscriptions. Above this limit,
+        /// it adds up the subscriptions of all connections of a user. The affected subscribers read from the log
+        /// instead.
         package var userSteps = 4_000_000
-        /// Replaces ``steps`` while the loop's mailbox is filling up; default 65,536. A full mailbox makes the node
-        /// refuse all writes.
+        /// A lower overload threshold that replaces ``steps`` while the loop's mailbox is filling up; default 65,536.
+        /// The loop must react sooner then, because a full mailbox makes the node refuse all writes.
         package let urgentSteps = 65_536
     }
 
@@ -206,8 +209,8 @@ package struct ShardSettings: Sendable {
         /// create up to half that number. Once the cluster is at the limit, only two kinds of user can create more:
         /// admins, and users who have created few groups so far.
         package let limit = 1_000
-        /// The limit on the number of acknowledged queue groups (those whose members acknowledge messages) in one
-        /// topic; default 100. A user without the right to manage the topic can create at most half that number.
+        /// The maximum number of queue groups per topic; default 100. Only groups whose members acknowledge messages
+        /// count. A user without the right to manage the topic can create at most half that number.
         package var perTopic = 100
         /// How many queue groups without acknowledgements a user can join, per topic and event loop; default 128. Each
         /// group needs memory for each message that waits for its members.

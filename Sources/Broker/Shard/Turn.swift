@@ -6,7 +6,8 @@ package struct Turn {
     package let now: Now
     /// The effects, in the order in which they must be carried out.
     package private(set) var effects: [ShardEffect] = []
-    /// The number of refused requests. `ofSubscriptions` counts only those that the subscription limit refused.
+    /// The number of requests that the shard has refused. `ofSubscriptions` is how many of them exceeded the
+    /// subscription limit.
     private(set) var refusals: (all: UInt64, ofSubscriptions: UInt64) = (0, 0)
     /// How many more steps the consumer groups may take, in total, while the shard processes the current input. A step
     /// reads or assigns one message, or visits one topic.

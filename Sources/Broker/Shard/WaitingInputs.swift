@@ -29,12 +29,15 @@ package struct WaitingInputs {
 
     package var isEmpty: Bool { inputs.isEmpty }
 
-    /// The local sequence number of the last record that the oldest input needs; nil if no input waits.
+    /// The oldest input can run once all records up to this local sequence number are delivered. Nil if the queue is
+    /// empty.
     package var nextSequence: UInt64? { inputs.first?.sequence }
 
-    /// While the queue is full, the event loop postpones its clients' requests, because they could cause more inputs. A
-    /// full queue still accepts inputs. The loop must not make room by running the oldest input at once: it would first
-    /// have to deliver all records that the input depends on, which can take minutes.
+    /// Whether the queue has reached its limit. If so, the event loop postpones its clients' requests, because they
+    /// could add more inputs.
+    ///
+    /// The limit is soft: a full queue still accepts inputs. Do not force the oldest input to run just to make room.
+    /// The loop would first have to deliver all records that the input depends on, which can take minutes.
     package var isFull: Bool { count >= Self.limit || bytes >= Self.byteLimit }
 
     /// Queues the closure `run`. It waits until the shard has delivered all records up to the local sequence number
@@ -49,8 +52,8 @@ package struct WaitingInputs {
         self.bytes += bytes
     }
 
-    /// Removes and returns the oldest waiting input. Returns nil if there is none, or if that input still needs a
-    /// record after `sequence`.
+    /// Removes and returns the oldest waiting input. Returns nil if there is none, or if that input must wait until
+    /// more records are delivered. `sequence` is the local sequence number of the last delivered record.
     package mutating func removeNext(deliveredThrough sequence: UInt64) -> (() -> Void)? {
         guard let first = inputs.first, first.sequence <= sequence else { return nil }
         inputs.removeFirst()
@@ -116,8 +119,8 @@ extension Result<TopicPage, Refusal> {
     func lastRecordNeeded(for purpose: ReadPurpose?, from ledger: any Ledger) -> UInt64 {
         guard case .success(let page) = self else { return ledger.lastTopicChange }
         switch purpose {
-        // A cancelled read (nil) or a one-time lookup waits only for topic changes. The other reads also wait for
-        // messages, because their readers switch to live delivery afterwards.
+        // For a cancelled read (nil) or a one-time lookup, the loop only needs to apply pending topic changes first.
+        // For other reads, it must also deliver pending messages, because the reader may switch to live delivery next.
         case nil, .history, .row: return ledger.lastTopicChange
         default: return max(ledger.lastTopicChange, min(page.reached, ledger.lastSequence))
         }

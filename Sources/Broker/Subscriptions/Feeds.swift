@@ -99,9 +99,8 @@ package final class Feeds {
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let definition = context.topics[topic].definition
-        // Add summary entries only for a topic on disk. Such an entry claims that the client has read everything in a
-        // node's old partitions. For a memory topic, this node cannot be sure of that: other nodes may have messages
-        // that it never received.
+        // A summary entry in a cursor says that the client has read all of a node's old partitions. Add such entries
+        // only for a disk topic. In a memory topic, the old partitions may have messages that never reached this node.
         if definition.durability == .disk, !context.peers.ended.complete.isEmpty,
             context.topics.deliveredThrough >= context.peers.ended.through
         {
@@ -196,7 +195,7 @@ package final class Feeds {
         turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
     }
 
-    /// Sends a subscriber its new cursor after messages were skipped for it.
+    /// Sends a subscriber its new cursor, if the cursor has moved past messages that were not sent to the subscriber.
     func sendCursorNotice(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let unseen = context.sessions[sessionIndex].feeds[topic]?.unseen, !unseen.offsets.isEmpty,
             let name = context.topics[ifKnown: topic]?.name
@@ -332,11 +331,12 @@ package final class Feeds {
         }
     }
 
-    /// Starts to deliver a topic's messages to a session. `cursor` is the session's starting position. The session
-    /// receives those messages of the topic that this event loop delivers from now on.
+    /// Starts to deliver a topic's messages to a session, beginning with the next message that this event loop
+    /// delivers.
     ///
     /// - Parameters:
-    ///   - cursor: evaluated only if needed. Most sessions join the topic's list of receivers, which needs no cursor.
+    ///   - cursor: the session's starting position, evaluated only if needed. Most sessions join the topic's list of
+    ///     receivers, which needs no cursor.
     ///   - wildcards: the session's wildcards that match the topic, if the caller knows them already.
     func follow(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: @autoclosure () -> Cursor,

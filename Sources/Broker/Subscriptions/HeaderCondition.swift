@@ -28,8 +28,8 @@ package indirect enum HeaderCondition: Hashable, Sendable {
         }
     }
 
-    /// The values that a header is compared with. A header that is longer than all of them is not examined. So a
-    /// publisher cannot make the comparison slow.
+    /// The values that a header is compared with. A header longer than the longest value is rejected by its length
+    /// alone, so a publisher cannot slow down matching with huge headers.
     package struct Candidates: Hashable, Sendable {
         fileprivate let values: Set<[UInt8]>
         /// The size of the longest value in bytes.
@@ -76,8 +76,8 @@ package indirect enum HeaderCondition: Hashable, Sendable {
     /// library's generic search would be too slow: it needs about 300 ns per byte.
     private static func contains(_ part: [UInt8], in value: [UInt8]) -> Bool {
         guard part.count <= value.count else { return false }
-        // After n bytes have matched and the next one does not, the search continues as if `fallbacks[n]` bytes had
-        // matched.
+        // On a mismatch after n matching bytes, the search does not start over. It continues as if `fallbacks[n]` bytes
+        // had matched.
         var fallbacks = [Int](repeating: 0, count: part.count + 1)
         var matched = 0
         func advance(over byte: UInt8) {

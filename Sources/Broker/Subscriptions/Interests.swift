@@ -100,13 +100,12 @@ package struct Interests {
         interests[filter.widened(afterLevels: Self.announcedLevels)]?.isConfirmed == true
     }
 
-    /// Makes a subscription wait until the other nodes confirm that they will forward its messages. `id` identifies the
-    /// request that asked them to do so.
+    /// Makes a subscription wait until the other nodes confirm the request `id`. That request asks them to forward the
+    /// matching messages to this node.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Makes a subscription wait for a confirmation that no other subscription shares. For example, the subscription
-    /// may wait until the other nodes know a new responder, or until its queue group is stored. The caller must request
-    /// the confirmation.
+    /// Makes a subscription wait for a confirmation of its own, which the caller must request. For example, the
+    /// subscription may wait until the other nodes know about a new responder, or until its queue group is stored.
     ///
     /// - Returns: a new id. Pass it to `confirmed` when the confirmation arrives.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {

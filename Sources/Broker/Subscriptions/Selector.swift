@@ -11,15 +11,15 @@ package final class Selector: Hashable, Sendable {
     private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
     let size: Int
-    /// A hash of all conditions. Comparing selectors uses this hash, because one request can compare a large selector
-    /// thousands of times.
+    /// A hash of all conditions. For speed, selectors are compared by this hash: a single request can cause thousands
+    /// of comparisons of a large selector.
     private let identity: Fingerprint
     /// A hash of `fields`, used as the key in a cache of match results. Nil if there are only a few fields, because
     /// checking them is as fast as a cache lookup.
     fileprivate let fingerprint: Fingerprint?
 
-    /// Event names, keyed by their hashes. With `String` keys, Swift would repeat the Unicode normalization of a
-    /// message's event name for each subscriber.
+    /// Event names, keyed by their hashes. `String` keys would be slower: each lookup would normalize the name's
+    /// Unicode again, and there is one lookup for each subscriber.
     fileprivate typealias Events = [NameHash: String]
 
     /// A condition for a top-level key of the message.
@@ -196,8 +196,8 @@ package struct SelectedMessage {
     private static let headerBytesPerDelivery = 256
 
     let message: Message
-    /// If the message is a report about a scheduled job: who may read it. This is computed for the first subscriber and
-    /// reused for the others.
+    /// Caches who may read the message, if it is a report about a scheduled job. The value is computed for the first
+    /// subscriber and reused for the others.
     var reportReaders: ScheduleReport.Readers?
     /// How many conditions on fields have been checked.
     package private(set) var checkedFieldCount = 0

@@ -19,7 +19,8 @@ struct SessionWildcards {
     private var filters = noFilters
     /// The number of filters with each shape (pattern of wildcard levels).
     private var shapes: [String: Int] = [:]
-    /// The total number of levels in the session's filters. Filters with the same shape are counted only once.
+    /// The total number of levels in the session's filters. Filters with the same shape, such as `a/+` and `b/+`, count
+    /// as one filter.
     private var levelCount = 0
     /// The user whose quota is charged for the filters. This is the user who was logged in when the first filter was
     /// added.
@@ -81,8 +82,10 @@ struct SessionWildcards {
         if isEmpty { filters = Self.noFilters }
     }
 
-    /// Adds a filter. If no other filter of this session has the same shape (wildcards at the same levels), the new
-    /// shape is added to the quota of `owner`. If this is the session's first filter, `user` becomes the owner.
+    /// Adds a filter and updates the quota of `owner`. If this is the session's first filter, `user` becomes the owner.
+    ///
+    /// The filter uses up quota only if its *shape* is new to the session. Filters have the same shape if they have the
+    /// same slashes and wildcards, like `a/+` and `b/+`.
     mutating func insert(_ filter: TopicFilter, for user: String, _ quotas: inout WildcardQuotas) {
         if isEmpty { owner = user }
         let others = shapes.count

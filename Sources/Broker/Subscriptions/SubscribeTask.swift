@@ -9,8 +9,8 @@ package struct SubscribeTask: GroupJoining {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// How many entries of the cursors in `since` count towards the session's limit on cursor entries during setup.
-    /// Once the subscription is live, it has its own count.
+    /// A session may hold only a limited number of cursor entries. This is how many of them `since` uses during setup.
+    /// Once the subscription is live, it keeps its own count.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -65,8 +65,8 @@ package struct SubscribeTask: GroupJoining {
 
     /// Returns the position from which the client wants to read a topic.
     ///
-    /// If the client sent cursors, but none for this topic, reading starts at the oldest message. The exception is
-    /// `.recent`, where reading starts at the time that the client sent.
+    /// The client may have sent cursors for other topics only. With `.cursors`, reading then starts at the oldest
+    /// message. With `.recent`, it starts at the timestamp given in the request.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil
@@ -85,7 +85,8 @@ protocol GroupJoining {
 extension Command.Subscribe: GroupJoining {}
 
 extension GroupJoining {
-    /// Whether the subscriber joins a queue group. Unlike `group != nil`, this does not copy the options.
+    /// Whether the subscriber joins a queue group. Use this property instead of `group != nil`, which copies the
+    /// options.
     @inline(__always)
     var joinsGroup: Bool { if case .some = group { true } else { false } }
 }

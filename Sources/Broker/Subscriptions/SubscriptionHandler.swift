@@ -72,9 +72,9 @@ final class SubscriptionHandler {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
         let channel = filter.hasWildcard ? ChannelOptions() : command.channel
-        // Replace or remove any old grant (extra rights that an earlier subscription gave the session on this topic).
-        // The old grant can still exist if the request to unsubscribe is still queued. Nothing checks its expiry any
-        // more, so the session would otherwise keep those rights forever.
+        // An earlier subscription may have given the session extra rights on this topic (a grant). That grant still
+        // exists if the request to unsubscribe is waiting in the queue. Replace or remove the grant now. Nothing checks
+        // its expiry any more, so the session would otherwise keep those rights forever.
         if let name = filter.exact, !channel.grant.isEmpty || !context.sessions[sessionIndex].principal.grants.isEmpty {
             context.sessions[sessionIndex].principal.grants[name] = channel.grant.isEmpty ? nil : channel.grant
             context.sessions.noteNewRights()
@@ -158,8 +158,8 @@ final class SubscriptionHandler {
         let topic = try topicHandler.findOrCreate(
             name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = authorizer.readRefusal(sessionIndex, topic) else { return }
-        // The error must not reveal that the topic exists. If the topic did not exist, a client that wants to consume
-        // would get "may not consume". So give it the same error if possible, instead of "may not read".
+        // The error must not reveal that the topic exists. An attempt to consume from a missing topic fails with "may
+        // not consume". So use the same error here if it applies, instead of "may not read".
         throw action == .consume ? authorizer.consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
@@ -219,9 +219,9 @@ final class SubscriptionHandler {
     /// - Returns: false if the subscription needs the normal setup. The fast path never sends errors, so it also
     ///   returns false if the subscription must be refused.
     private func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // A subscription with a grant (extra rights on the topic) needs the normal setup. `deliverThroughHeads` below
-        // can end an earlier subscription to the same topic. The session then loses its grant, unless it has a stored
-        // `SubscribeTask` for that topic. Only the normal setup stores one.
+        // A subscription with a grant (extra rights on the topic) cannot take this fast path. `deliverThroughHeads`
+        // below can end an earlier subscription to the same topic, and that would remove the session's grant. The
+        // normal setup is safe, because it stores a `SubscribeTask`, which keeps the grant in place.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }

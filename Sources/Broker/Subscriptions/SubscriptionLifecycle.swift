@@ -175,9 +175,9 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // The client may have seen version 2 of a row on another node, while this node has only version 1. This
-            // node may now send version 1, which replaces the client's copy. So the client needs version 2 again when
-            // it arrives here. Move the cursor back to this node's latest offsets, or version 2 would be skipped.
+            // For a table, the cursor must not be ahead of this node's latest offsets. Suppose that the client got
+            // version 2 of a row from another node. This node may still send version 1, which overwrites the client's
+            // copy. Moving the cursor back ensures that the client gets version 2 again once it arrives here.
             if context.topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             let feed = TopicFeed(
@@ -260,8 +260,8 @@ final class SubscriptionLifecycle {
     /// Makes a subscription wait until its topic is created.
     func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         context.subscriptions.wait(context.sessions[sessionIndex].connection, for: name)
-        // The topic might turn out to be an in-memory topic. In that case, other nodes forward its messages only if
-        // this node has asked for them. Ask now, so that the subscriber does not miss the first messages.
+        // The topic might be created as a memory topic. Other nodes forward the messages of a memory topic only on
+        // request. Request them now, so that the subscriber does not miss the first messages.
         holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
     }
 
@@ -369,9 +369,8 @@ final class SubscriptionLifecycle {
         turn.refuse(refusal, task.connection, task.reference)
     }
 
-    /// Rechecks the permissions of clients that have started to subscribe to a topic as responders or group members,
-    /// but have not finished. If such a client has lost access, or the topic is gone, tells the other nodes to forget
-    /// the client.
+    /// Rechecks the permissions of a topic's responders and group members whose subscriptions are still being set up.
+    /// If such a client has lost access, or the topic is gone, this method tells the other nodes to forget the client.
     ///
     /// The subscription itself is not cancelled here, because its last setup step checks the permissions again.
     func checkPendingAnnouncements(in name: TopicName, _ turn: inout Turn) {
@@ -412,11 +411,11 @@ final class SubscriptionLifecycle {
         endFeed(sessionIndex, topic, because: refusal, &turn)
     }
 
-    /// Stops delivering a topic to the sessions that have just lost the right to read it. Call this before sending the
-    /// topic's followers anything new.
+    /// Stops delivering a topic to the sessions that have just lost the right to read it. Call this before sending
+    /// anything new to the topic's subscribers.
     ///
-    /// After a change of rights, a background job checks all topics of the session. Clients can delay that job by
-    /// queueing other work, so a topic with new messages must not wait for it.
+    /// A background job also checks all topics of a session whose rights have changed. That job alone is not enough: a
+    /// client could delay it by queueing other work, and keep receiving messages in the meantime.
     func enforceChangedRights(in topic: TopicIndex, _ turn: inout Turn) {
         guard topicWork.hasUncheckedSessions else { return }
         for sessionIndex in topicWork.followersToCheck(of: topic, in: context) {

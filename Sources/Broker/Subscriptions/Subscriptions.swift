@@ -21,8 +21,8 @@ package struct Subscriptions {
     private var announcing: [TopicName: [ConnectionID: PendingAnnouncements]] = [:]
     private var interests: Interests
 
-    /// - Parameter interestLimit: how long a subscription waits for the other nodes to confirm that they will forward
-    ///   its messages.
+    /// - Parameter interestLimit: a new subscription asks the other nodes to forward matching messages. This is how
+    ///   long it waits for their confirmation.
     package init(interestLimit: Duration, loops: Int) { interests = Interests(limit: interestLimit, loops: loops) }
 
     // MARK: Live subscriptions
@@ -113,7 +113,7 @@ package struct Subscriptions {
         _modify { yield &tasks[existing: id] }
     }
 
-    /// How many responders and group members one connection is still setting up in one topic.
+    /// Counts a connection's unfinished requests to subscribe to one topic as a responder or as a group member.
     struct PendingAnnouncements {
         var responders = 0
         var members = 0
@@ -151,8 +151,8 @@ package struct Subscriptions {
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
-    /// Removes the ``SubscribeTask`` of a subscription that was set up successfully. Unlike cancelling the task, this
-    /// does not tell the other nodes to stop forwarding messages.
+    /// Removes the ``SubscribeTask`` of a subscription that was set up successfully. The other nodes keep forwarding
+    /// the subscription's messages. (Cancelling the task would tell them to stop.)
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
@@ -182,8 +182,8 @@ package struct Subscriptions {
         return task
     }
 
-    /// Pauses the setup of a subscription until the other nodes confirm that they have processed this loop's
-    /// announcements. This ensures, for example, that they know about a new responder or group member.
+    /// Pauses the setup of a subscription until the other nodes confirm this loop's announcements. For example, if the
+    /// subscription adds a responder or a group member, the setup continues once the other nodes know about it.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
         tasks[existing: id].isAnnounced = true
         tasks[existing: id].interest = interests.confirmAnnouncements(for: id, &turn)

@@ -9,8 +9,8 @@ struct TopicFeed {
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
     var stage: Stage
-    /// A cursor update that the client has not been sent yet. It moves the client past messages that it did not get,
-    /// for example because its filters rejected them.
+    /// The offsets of messages that were skipped for this client, for example because its filters rejected them. The
+    /// shard still has to send these offsets to the client, so that the client can advance its cursor.
     var unseen = Cursor()
     /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false

@@ -40,23 +40,25 @@ package final class TopicWork {
         let filters: [TopicFilter]
         let reference: RequestReference
         var topics: LeftTopics
-        /// The units of work for each topic. This includes comparing the topic with the removed wildcards.
+        /// The cost of checking one topic, in units of work. The check includes matching the topic against the
+        /// wildcards that the client has unsubscribed from.
         let costPerTopic: Int
     }
 
-    /// The topics that still have to be checked after a client has unsubscribed from wildcards.
+    /// After a client unsubscribes from wildcards, its session may have to stop following the matching topics. This
+    /// value says which topics remain to be checked.
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
-        /// The session's topics that are not checked yet, and the wildcards that the client has unsubscribed from. A
-        /// topic is skipped unless it matches one of these wildcards.
+        /// The topics in the slice that match a wildcard in the tree. The slice holds the session's topics that still
+        /// have to be checked. The tree holds the wildcards that the client has unsubscribed from.
         case among(ArraySlice<TopicIndex>, FilterTree<Void>)
     }
 
     /// The remaining work of rechecking a session's read permissions.
     package struct AccessCheck {
-        /// The topics that still have to be checked. This is nil until the job starts and lists all topics that the
-        /// session follows. Listing them is costly, and a client can ask for many checks before one of them starts.
+        /// The topics that still have to be checked; nil until the check starts. Building this list is costly, so it is
+        /// not done when the check is requested: a client can request many checks before the first one starts.
         var followed: ArraySlice<TopicIndex>?
         /// The topic at which the check begins; nil to begin at the start of the list. The check wraps around, so the
         /// topics before `start` are checked last.
@@ -192,16 +194,16 @@ package final class TopicWork {
 
     // MARK: Unfinished access checks
 
-    /// Notes that a session may be following topics that it may no longer read.
+    /// Notes that a session needs an access check. It might have lost the permission to read some of its topics.
     func markUnchecked(_ connection: ConnectionID) {
         lastChange += 1
         uncheckedSessions[connection] = lastChange
     }
 
-    /// Notes that a session's access check has covered all the topics that it follows.
+    /// Notes that the session's permissions have been rechecked for every topic that the session follows.
     func markChecked(_ connection: ConnectionID) {
         guard uncheckedSessions.removeValue(forKey: connection) != nil else { return }
-        // Iterating over a dictionary takes time in proportion to its capacity, not its count.
+        // Shrink the dictionary to keep iteration fast: iterating visits its empty slots too.
         uncheckedSessions.shrinkIfSparse()
         if uncheckedSessions.isEmpty { checkedTopics = [:] }
     }
@@ -215,8 +217,8 @@ package final class TopicWork {
     func followersToCheck(of topic: TopicIndex, in context: ShardContext) -> [SessionIndex] {
         let checked = checkedTopics.updateValue(lastChange, forKey: topic) ?? 0
         guard checked < lastChange else { return [] }
-        // Search the smaller of the two sets. Otherwise one client that keeps changing its token could make the loop
-        // visit all followers of a busy topic for each message.
+        // Iterate over the unchecked sessions or over the topic's followers, whichever are fewer. If we always used the
+        // followers, one client could force a scan of all of them for each message, just by changing its token often.
         guard uncheckedSessions.count < context.topics[topic].followerCount else {
             return context.topics[topic].followers { uncheckedSessions[context.sessions[$0].connection] ?? 0 > checked }
         }
@@ -226,14 +228,14 @@ package final class TopicWork {
 
     // MARK: Backpressure
 
-    /// Adds `count` to the number of topics that are listed in the client's unread replies. Call this when sending a
-    /// reply to a congested connection.
+    /// Call this when sending a reply that lists `count` topics to a congested connection. The topics count towards
+    /// ``unreadTopicLimit``.
     func countUnreadTopics(_ count: Int, of connection: ConnectionID) {
         unreadTopics[connection, default: 0] += count
     }
 
-    /// Whether the client's unread replies list too many topics in total. If so, the client's next wildcard
-    /// subscription must wait until the client has read those replies.
+    /// Whether the client must read its replies before its next wildcard subscription can start. The reply to such a
+    /// subscription lists the matching topics, and the number of topics in unread replies is limited.
     func hasTooManyUnreadTopics(_ connection: ConnectionID) -> Bool {
         unreadTopics[connection, default: 0] >= Self.unreadTopicLimit
     }

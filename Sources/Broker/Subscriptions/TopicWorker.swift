@@ -332,8 +332,8 @@ final class TopicWorker {
         topicWork.spend(portion.count)
         for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
         check.followed = followed[portion.endIndex...]
-        // It is safe to mark the session as checked even if it has several access checks queued. The newest check runs
-        // first, so an outdated check cannot get here before it.
+        // Mark the session as checked, even if more access checks are queued for it. This is safe because the newest
+        // check runs first, so the session has already been checked against its latest rights.
         if portion.endIndex == followed.endIndex { topicWork.markChecked(context.sessions[sessionIndex].connection) }
         guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
             return portion.endIndex == followed.endIndex ? nil : .checkAccess(check)
@@ -367,8 +367,9 @@ final class TopicWorker {
         _ turn: inout Turn
     ) -> TopicWork.Leaving {
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
-        // Collect only the wildcards that the session is really subscribed to. Unsubscribing from any other wildcard
-        // changes nothing. And no subscription limit applies to those, so matching topics against them could be slow.
+        // Collect only the wildcards that the session is really subscribed to. The client can list many other wildcards
+        // in `unsubscribe`, beyond its subscription limits. Matching topics against those could be slow, and would
+        // change nothing.
         var wildcards: [TopicFilter] = []
         var seen: Set<TopicFilter> = []
         for filter in filters where seen.insert(filter).inserted {
@@ -376,9 +377,9 @@ final class TopicWorker {
             // The work budget is measured in topics. Checking 16 tasks takes about as long as processing one topic.
             topicWork.spend(tasks.count / 16, costing: 1)
             for id in tasks {
-                // A subscription that was requested after this `unsubscribe` normally stays. Subscriptions of
-                // responders and group members are the exception. They are cancelled too, because this `unsubscribe`
-                // could make the other nodes forget them.
+                // Keep a subscription if the client requested it after this `unsubscribe`. But cancel it if it is for a
+                // responder or a group member, because this `unsubscribe` could make the other nodes forget that
+                // responder or member.
                 if id > number, let task = context.subscriptions[task: id], !task.responds, task.group == nil {
                     continue
                 }
@@ -427,8 +428,8 @@ final class TopicWorker {
                 context.subscriptions[existingTask: id].startCount += 1
                 context.sessions[sessionIndex].pendingStarts += 1
             }
-            // Count the queued read towards the session's limit too. The read is counted separately from its task,
-            // because the read stays in the queue even if the task is cancelled.
+            // The queued read also counts towards the session's limit on start positions. Do not add it to the task's
+            // `startCount`, because the read stays in the queue even if the task is cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))

@@ -15,8 +15,8 @@ struct WildcardActivation {
     /// The topics found so far for the wildcard, ordered by name. Topics that were created during the search can be out
     /// of order. Some topics may have been deleted since they were found.
     private(set) var topics: [TopicIndex] = []
-    /// A set of the topics found so far, without those that the session has stopped following. It is emptied when the
-    /// subscribe reply is sent.
+    /// The topics found so far, as a set. A topic is removed if the session stops following it. The set is emptied when
+    /// the subscribe reply is sent.
     private var gathered: Set<TopicIndex> = []
     /// How many of the topics in `topics` have started to deliver messages to the session. Nil until the subscribe
     /// reply is sent.

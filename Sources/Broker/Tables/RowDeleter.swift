@@ -22,8 +22,7 @@ final class RowDeleter {
 
     func append(_ draft: Draft, _ entry: PublishBatch.Entry) { rowDeletions.append(draft, entry) }
 
-    /// Starts to read the rows that are waiting to be deleted. Each row is read with the value that it had at the local
-    /// sequence number `last`.
+    /// Starts to read the rows that are waiting to be deleted, as of the local sequence number `last`.
     func readRows(of table: TopicName, through last: UInt64, _ turn: inout Turn) {
         rowDeletions.readRows(of: table, through: last, context.topics, &turn)
     }

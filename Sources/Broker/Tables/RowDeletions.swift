@@ -5,13 +5,14 @@ import Model
 /// A deletion takes time: the delete event includes the row's last value, and the node must read that value from the
 /// log. Later publishes wait, so that they do not overtake the deletion.
 package struct RowDeletions {
-    /// The maximum memory of the delayed publishes of all tables together: 64 MiB. The limit of each connection is not
-    /// enough, because a publish keeps waiting after its connection has closed.
+    /// The memory limit for all delayed publishes, across all tables: 64 MiB. The per-connection limit alone cannot
+    /// bound this memory, because a publish stays queued after its connection has closed.
     private static let byteLimit = 64 << 20
     /// The approximate memory of a delayed publish without its payload.
     private static let overhead = 512
-    /// A deletion of up to this many bytes is accepted even above `byteLimit`, if no other write is waiting for the
-    /// same table. This way, one client cannot block everybody's deletions by using up `byteLimit`.
+    /// The maximum size of a small deletion, in bytes. Even when `byteLimit` is reached, a small deletion is accepted
+    /// if no other write is waiting for the same table. This way, one client cannot block everybody's deletions by
+    /// using up `byteLimit`.
     private static let smallBytes = 1_024
     /// The maximum of `rowCount`. With the default message size limit, these rows take at most 64 MiB.
     private static let rowLimit = 64
@@ -32,9 +33,10 @@ package struct RowDeletions {
     /// Whether any writes to this table are waiting for a row to be deleted. New writes must then wait too.
     package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
 
-    /// Whether a write to a table can be accepted now. A write that does not have to wait is always accepted.
+    /// Whether there is room to queue a write to a table. Only deletions, and the writes behind them, are queued. For
+    /// any other write, the result is true.
     ///
-    /// - Parameter heldBytes: the memory that the write uses if it waits.
+    /// - Parameter heldBytes: the memory that the write uses while it is queued.
     package func hasRoom(for draft: Draft, heldBytes: Int) -> Bool {
         if let queue = queues[draft.topic] { return !queue.isFull && byteCount < Self.byteLimit }
         return !draft.endsRow || heldBytes <= Self.smallBytes || byteCount < Self.byteLimit
@@ -50,8 +52,8 @@ package struct RowDeletions {
     /// Starts to read the last values of the rows that are waiting to be deleted. The reads see the table as of the
     /// local sequence number `last`.
     ///
-    /// Only a limited number of rows are in memory at once, so the tables take turns. This method therefore also starts
-    /// the reads of other tables that were waiting for room.
+    /// All tables share a limit on the number of rows in memory (`rowLimit`), and take turns to read. So this call may
+    /// also start reads for other tables that are waiting.
     package mutating func readRows(of table: TopicName, through last: UInt64, _ topics: Topics, _ turn: inout Turn) {
         if isBlocking(table) { waitingTables.append(table) }
         while rowCount < Self.rowLimit, let table = waitingTables.first(where: { _ in true }) {

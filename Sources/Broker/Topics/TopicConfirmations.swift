@@ -22,8 +22,8 @@ struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.
     private var waiting: [Write] = []
-    /// For each connection and topic, the latest write that has not been answered yet. It is used to tell who has
-    /// overwritten an earlier write. If the same client did, that is not a conflict.
+    /// For each connection and topic, the latest write that has not been answered yet. It shows whether a client has
+    /// overwritten its own earlier write, which does not count as a conflict.
     private var latest: [Key: Write] = [:]
     /// Remembers which writes to a topic's definition were overwritten by another client. For each connection and
     /// topic, the value is a local sequence number. All of the connection's writes up to that number count as
@@ -36,8 +36,10 @@ struct TopicConfirmations {
     private static let timeout = Duration.seconds(2)
     /// How long to wait for the peers to confirm a write that restricts access. After this time, the write fails.
     private static let restrictionTimeout = Duration.seconds(10)
-    /// After a peer has timed out, writes do not wait for that peer for this long. Otherwise a peer with a full disk
-    /// would delay every write. A write that restricts access still waits for the peer, unless the peer's disk is full.
+    /// How long writes skip a peer's confirmation after that peer has timed out. Without this grace period, a peer with
+    /// a full disk would delay every write.
+    ///
+    /// A write that restricts access is stricter: it skips the peer only if the peer's disk is full.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
@@ -51,8 +53,8 @@ struct TopicConfirmations {
         /// Whether this change to the topic may take rights away from someone. Always false if everybody can still read
         /// the topic afterwards.
         let removesRights: Bool
-        /// Whether a reachable peer failed to confirm the write before the timeout. Set only if some write in the same
-        /// round restricts access.
+        /// Whether a reachable peer failed to confirm this write before the timeout. Peers confirm several writes
+        /// together, in one round. The flag is set only if at least one of those writes restricts access to a topic.
         var isInDoubt = false
 
         fileprivate var restrictsAccess: Bool {
@@ -62,8 +64,8 @@ struct TopicConfirmations {
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
 
-        /// Whether the topic still is as this `Write` left it. `actual` is the topic's current definition. Always true
-        /// if the `Write` deleted the topic.
+        /// Whether the topic's current definition, `actual`, still matches the result of this write. Always true if
+        /// this write deleted the topic.
         fileprivate func isInEffect(in actual: TopicDefinition?) -> Bool {
             if case .topicDestroyed = reply { return true }
             guard let actual else { return false }
@@ -84,16 +86,17 @@ struct TopicConfirmations {
         let position: UInt64
         let start: MonotonicTime
         let restrictsAccess: Bool
-        /// The peers that this round is still waiting for. A peer's value is nil until the peer answers that it has
-        /// this node's records up to `position`.
+        /// The peers that this round is still waiting for. Each peer goes through two stages:
         ///
-        /// The answer then becomes the value. It names the last registry record that the peer wrote. The peer stays in
-        /// the dictionary until this node has received that record.
+        /// 1. The value is nil: the peer has not yet confirmed that it has this node's records up to `position`.
+        /// 2. The value is the peer's answer, which names the peer's own latest registry record. The entry is removed
+        ///    once that record has reached this node.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
-        /// Whether a peer must still confirm before this node can tell the client that access is restricted. Ignores a
-        /// peer that has not answered and has a full disk, because that peer cannot create topics or store messages.
+        /// Whether a required confirmation from a peer is still missing. If so, this node cannot yet tell the client
+        /// that access is restricted. A peer with a full disk does not have to answer, because it cannot create topics
+        /// or store messages.
         func lacksConfirmation(among peers: Peers) -> Bool {
             unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }
@@ -224,10 +227,10 @@ extension Refusal {
         .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
     }
 
-    /// The error for a client that has created a private topic, when a peer is too slow to confirm the creation.
+    /// The error to send when a client has created a private topic, but a peer has not confirmed the creation in time.
     ///
-    /// The slow peer might already have another user's topic with the same name. So this node cannot promise that the
-    /// topic is private.
+    /// Another user might already have created a topic with the same name on that peer. So this node cannot promise
+    /// that the topic is private.
     package static func unconfirmedCreation(_ name: TopicName) -> Refusal {
         .unavailable(
             "topic \"\(name)\" was created, but a slow node may have another user's topic with this name: "
@@ -248,8 +251,8 @@ package struct RegistryProbe: Equatable, Sendable {
     let peer: NodeID
     let position: UInt64
 
-    /// Builds the answer that says whether the peer has the sender's registry records. This method runs on the peer, so
-    /// `ledger` is the peer's ledger.
+    /// Answers this probe: has the receiving node got the asking node's registry records? This method runs on the
+    /// receiving node, and `ledger` is that node's ledger.
     func answer(from ledger: any Ledger) -> RegistryProgress {
         // The order matters: compute `isCaughtUp` before reading this node's own registry position. The position in the
         // answer then includes every registry record that this node wrote before it caught up.

@@ -112,9 +112,9 @@ package final class TopicHandler {
             context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
                 == nil
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
-        // In some protocols, the protocol handler grants rights to a client (delegated rights). Such a client could
-        // create topics until nobody else can create any. To prevent that, refuse this client once the cluster has
-        // reached half of its topic limit, unless the new topic's owner has only a few topics.
+        // Some clients may create topics only because their protocol handler gives them that right (a delegated right).
+        // They must not use up the cluster's topic limit, so they are refused once half of the limit is reached. A
+        // topic is still allowed if its owner has only a few topics.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let reservation = context.access.reservation(of: name, for: principal)
         let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
@@ -154,9 +154,9 @@ package final class TopicHandler {
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text, "replaced with an empty topic")
         guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
-        // The new topic gets the old topic's permissions, as this node knows them. If this node cannot reach a
-        // majority, those permissions may be out of date. Replacing the topic could then turn a private topic into a
-        // public one.
+        // The new topic gets its permissions from this node's copy of the old topic. If this node cannot reach a
+        // majority of the cluster, that copy may be out of date. Replacing the topic could then turn a private topic
+        // into a public one.
         guard context.peers.reachable.count + 1 > context.ledger.memberCount / 2 else {
             let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
@@ -189,9 +189,9 @@ package final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // Setting the same private permissions again also counts as removing rights. This is needed for retries. A
-        // request that removes rights fails unless every reachable peer confirms it, but this node keeps the new
-        // permissions. A retry then changes nothing on this node, yet must still wait for the peers to confirm.
+        // A request that removes rights fails unless every reachable peer confirms it. But this node keeps the new
+        // permissions even if the request fails. A retry therefore changes nothing here, yet it must still wait for the
+        // peers. That is why setting the same private permissions again also counts as removing rights.
         let old = definition.settings.permission
         let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
@@ -301,10 +301,10 @@ package final class TopicHandler {
         return nil
     }
 
-    /// Checks a request to create a topic that, according to the configuration, will belong to another user.
+    /// Checks a request to create a topic when the configuration makes another user the topic's owner.
     ///
-    /// The client needs permission to publish to the topic. It may not choose any settings: the topic must be a stream
-    /// with the configured settings.
+    /// The client needs permission to publish to the topic. It must not choose any settings: the topic is a stream with
+    /// the configured settings.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {
@@ -320,8 +320,7 @@ package final class TopicHandler {
 
     /// Returns a refusal if the cluster has no room for another topic; otherwise nil.
     ///
-    /// Once the cluster has `limit` topics, new topics must fit into a reserve. Admins may use the reserve. Other users
-    /// may use it only if they own few topics.
+    /// `limit` is a soft limit. Admins, and users who own only a few topics, may exceed it by a margin (the *reserve*).
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
         let count = topicCount
         guard count >= limit else { return nil }

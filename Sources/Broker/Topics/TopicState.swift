@@ -29,7 +29,7 @@ package struct TopicState {
 
     /// Builds a cursor from ``delivered``. This allocates memory.
     ///
-    /// The getter is inlined because a call would copy the whole state.
+    /// Without inlining, Swift would copy the whole `TopicState` to call the getter.
     @inline(__always) var heads: Cursor { delivered.cursor }
 
     init(_ definition: TopicDefinition, heads: Cursor, lastSequence: UInt64) {

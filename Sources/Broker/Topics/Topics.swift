@@ -68,8 +68,8 @@ package struct Topics {
             guard let topic = previous?.topic,
                 states[topic.rawValue]!.skipIfUnread(message, in: record.partition(of: message), sequence: sequence)
             else { return next }
-            // Nobody reads this message, so nobody reads the rest of its burst (the consecutive messages of the same
-            // partition). Skip straight to the burst's last message.
+            // This message has no readers. The messages that directly follow it in the same partition (its burst) have
+            // none either, so skip to the last of them.
             var newest = batch.endOfBurst(from: next) - 1
             while batch[newest].sequence > last { newest -= 1 }
             if newest > next, let message = batch[newest].record.message {

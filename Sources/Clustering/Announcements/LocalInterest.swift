@@ -38,8 +38,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Finds the oldest filter that matches `topic`. Returns the version number that the set of filters got when that
-    /// filter was added, or nil if no filter matches.
+    /// Returns the version of the filter set since which a current filter has matched `topic`; nil if no filter
+    /// matches. For example, if matching filters were added in versions 3 and 7, the result is 3.
     func version(since topic: TopicName) -> UInt64? {
         var oldest: UInt64?
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }

@@ -13,8 +13,8 @@ struct OriginGaps {
     /// asked yet.
     var requestedAt: MonotonicTime?
 
-    /// The range of messages missing from a partition. It starts after this node's last offset and ends at
-    /// `highWatermark`.
+    /// The range of messages missing from a partition. It starts after the last offset that this node has received, and
+    /// ends at `highWatermark`.
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64

@@ -1,6 +1,7 @@
 import DequeModule
 
-/// Requests from event loops that wait until all reachable cluster members have received a change. Oldest first.
+/// A queue of confirmation requests, oldest first. With each request, an event loop asks to be told when all reachable
+/// cluster members have received a change.
 package struct PendingConfirmations {
     /// The maximum number of requests. They pile up while a member accepts no data, for example because its disk is
     /// full. At the limit, the oldest request is forgotten. That is safe, because a loop stops waiting after 2 s.

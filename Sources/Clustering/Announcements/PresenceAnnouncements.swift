@@ -162,8 +162,8 @@ package struct PresenceAnnouncements {
         if let before = item.transition?.before, before.generation != item.transition?.after?.generation {
             shifts = removeEntries(of: before.name, through: topics(before.name)?.ended ?? 0, topics: topics)
         }
-        // Presence entries may be waiting for this record even if it changes no settings. In that case the record has
-        // no `transition`, so take the topic's name from the record's body.
+        // Take the topic's name from the record's body, because `transition` is nil if the record changes no settings.
+        // Even then, some presence entries may have been held back until this record arrived.
         if case .topic(let change) = item.record.body { name = change.name }
         // After a purge, the record of a topic's deletion may contain only a hash of the topic's name. To recover the
         // name, search the presence entries that are being held back.
@@ -178,8 +178,8 @@ package struct PresenceAnnouncements {
         return shifts
     }
 
-    /// Removes the members and typing users of a topic. If the topic was deleted and created again with a generation
-    /// above `generation`, the new topic keeps its entries.
+    /// Removes the members and typing users of a topic, for all generations up to `generation`. If the topic has been
+    /// created again with a higher generation, the new topic keeps its entries.
     private mutating func removeEntries(
         of name: TopicName, through generation: UInt32, topics: TopicLookup
     ) -> [PresenceShift] {
@@ -271,9 +271,8 @@ extension PresenceChange {
 
     /// Converts the change to a form that a peer with wire format `version` can read.
     ///
-    /// If the peer does not support the change, it gets a placeholder instead: the removal of an entry that does not
-    /// exist. The change cannot simply be left out, because both nodes count the changes to get the version of the
-    /// presence set.
+    /// A change that the peer does not support is replaced with a no-op: removing an entry that does not exist. It
+    /// cannot simply be left out, because both nodes count the changes, and their counts must agree.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.scope.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))

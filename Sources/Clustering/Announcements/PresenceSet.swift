@@ -105,8 +105,9 @@ struct PeerPresence {
     /// arrived too early. If the peer sends more entries, this node ignores them.
     static let entryLimit = 524_288
 
-    /// Accepts changes that the peer made after version `base`. If this copy is at that version, adds the number of
-    /// changes to `version`, and returns the changes for the caller to apply. Otherwise returns nil.
+    /// Checks that `changes` can be applied: this copy of the peer's presence set must be at version `base`. If so,
+    /// advances `version` by one for each change, and returns the changes. The caller must then apply them. Otherwise
+    /// returns nil.
     mutating func apply(_ changes: [PresenceChange], base: UInt64) -> [PresenceChange]? {
         guard version > 0, base == version else { return nil }
         version += UInt64(changes.count)
@@ -157,7 +158,8 @@ struct PeerPresence {
         heldNames[TopicFingerprint(held.remove(at: index).key)] = nil
     }
 
-    /// Returns the name of the topic with this fingerprint (hash). Searches only the topics in `held`.
+    /// Finds a topic's name by its fingerprint (hash). Searches only the topics whose presence entries are being held
+    /// back.
     func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
 
     /// Returns the presence entries to check again after this topic has changed, sorted by key. These entries were held

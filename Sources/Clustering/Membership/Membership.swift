@@ -252,8 +252,9 @@ package struct Membership: Sendable {
         default: break
         }
         if sender.node == local.id {
-            // The sender has the same node id as this node. If it is another process, the older of the two keeps the
-            // id. If this process has only contacted itself through a seed address, ignore the packet.
+            // The sender has the same node id as this node. If two processes share an id, the older process keeps it.
+            // The sender can also be this very process, because a seed address may point to this node. In that case,
+            // just ignore the packet.
             if run < local.run { yield(to: run, into: &effects) }
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
@@ -407,7 +408,7 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Tells a process that its node id belongs to a different process.
+    /// Tells the process `run` that it cannot use its node id, because the process `owner` already has that id.
     private mutating func refuse(
         _ run: Run, owner: Run, at address: ProcessAddress, into effects: inout [MembershipEffect]
     ) {

@@ -17,8 +17,8 @@ package struct MembershipSettings: Sendable {
     /// A factor in the minimum time before a suspected member is declared dead. With N living members, that time is
     /// `suspicionMultiplier` × max(1, log10 N) × `probeInterval`.
     package let suspicionMultiplier = 4
-    /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if other
-    /// members could confirm it, but none does.
+    /// The maximum time before a suspected member is declared dead, as a multiple of the minimum time. The maximum
+    /// applies if the cluster has other members to confirm the suspicion, but none of them does.
     package let suspicionMaximumFactor = 2
     /// When this many other members confirm a suspicion, its timeout is reduced to the minimum (Lifeguard §4.2: K).
     package let suspicionConfirmations = 2
@@ -49,8 +49,8 @@ package struct MembershipSettings: Sendable {
     /// The interval between pings in a node id conflict. When two processes claim the same id, this node pings the
     /// older process to see whether it is still running.
     package let challengeInterval: Duration = .milliseconds(100)
-    /// How many pings a process may miss during a node id conflict. When two processes claim the same id, this node
-    /// pings the older process. If that process misses this many pings, it loses the id.
+    /// When two processes claim the same node id, this node pings the older process. If this many pings go unanswered,
+    /// the older process loses the id.
     package let challengePings = 6
     /// If no seed has answered after this time, the node warns its operators. The warning repeats every
     /// ``isolationReportInterval``.

@@ -31,7 +31,8 @@ package protocol ReplicaLedger: AnyObject {
     /// Tells the ledger what time a peer's clock currently shows.
     func learn(_ clock: WallTime, of peer: NodeID)
 
-    /// How far this node has accepted each writer's records, including records that are not synced to disk yet.
+    /// The latest record positions that this node has accepted from each writer. The records may not be synced to disk
+    /// yet.
     var vector: VersionVector { get }
 
     /// The current registry: the replicated metadata of the cluster.

@@ -71,11 +71,10 @@ extension Replication {
 
     /// Follows up on records from a peer, after this node has accepted or refused each of them.
     ///
-    /// - An accepted record may answer a request of this node. If so, the method notes that the request is making
-    ///   progress.
-    /// - A refused record may be one that this node's log has lost. If so, the method keeps it for the repair.
-    /// - A record is *early* if it was refused because earlier records are missing. If the peer wrote an early record
-    ///   itself, the method asks the peer to resend everything that this node has not synced yet.
+    /// - If this node had requested an accepted record, the method notes that the request is making progress.
+    /// - If a refused record is needed to repair this node's log, the method keeps it.
+    /// - A record is *early* if it was refused because earlier records are missing. If the peer is the original writer
+    ///   of an early record, the method asks the peer to resend everything that this node has not synced yet.
     ///
     /// - Returns: for each slot (a group of topics), the highest position among the early records. Only records that
     ///   the peer wrote since its last start count.
@@ -84,8 +83,8 @@ extension Replication {
     ) -> [Slot: UInt64] {
         var early: [Slot: UInt64] = [:]
         var held: VersionVector?
-        // Skip the accepted records of disk topics, unless this node has asked a peer for missing records (a pull). In
-        // that case, such a record can show that the pull is making progress.
+        // A record of a disk topic normally needs no more work once it is accepted, so the loop skips it. The exception
+        // is during a pull (a request to a peer for missing records): the loop must then note the pull's progress.
         let isPulling = !pulls.isEmpty
         for number in records.indices where !taken[number] || isPulling || records[number].position == 0 {
             let (record, isTaken) = (records[number], taken[number])

@@ -2,9 +2,10 @@ import Model
 
 // Requests missing records that no peer is going to push to this node.
 extension Replication {
-    /// A hash of how many records this node has on disk from each process that has exited or is unreachable. Peers
-    /// compare their hashes to find out whether one of them is missing records. If the hashes differ, the peers
-    /// exchange the actual numbers.
+    /// A hash of this node's record counts. There are counts for each process that has exited or is unreachable. They
+    /// say how many of the process's records are on this node's disk.
+    ///
+    /// Peers compare their hashes to detect missing records. If the hashes differ, the peers exchange the counts.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
@@ -86,7 +87,8 @@ extension Replication {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
         // Also pass recovered table rows to the sequencer, so that later writes build on each row's newest version.
-        // Rows can keep their positions, because the sequencer always merges a row, even a duplicate.
+        // Unlike the records above, rows do not need the position 0: the sequencer merges a row even if it is a
+        // duplicate.
         let rows = records.filter { $0.message?.key != nil }
         if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }

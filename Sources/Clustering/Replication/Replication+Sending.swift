@@ -118,7 +118,7 @@ extension Replication {
         let bytes = min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)
         guard bytes > 0 else { return 0 }
         guard ledger.hasRoom else { return LaneFrame.pauseCredit }
-        // The value `pauseCredit` would tell the peer to pause, so return a larger number.
+        // `pauseCredit` is a reserved value that tells the peer to pause. A real byte count must be larger than that.
         return max(UInt64(bytes), LaneFrame.pauseCredit + 1)
     }
 

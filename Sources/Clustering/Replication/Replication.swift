@@ -204,11 +204,11 @@ package struct Replication {
         }
     }
 
-    /// Whether this node is still opening a replication connection to a living peer. Connections that are reported as
+    /// Whether this node is still opening a replication connection to a live peer. Connections that are reported as
     /// down are ignored.
     ///
-    /// Such a peer cannot have heard about changes to this node's subscriptions and presence. So while this property is
-    /// true, those changes stay unconfirmed.
+    /// Until its connection is open, a peer cannot learn of changes to this node's subscriptions and presence. So while
+    /// this property is true, those changes stay unconfirmed.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -237,8 +237,8 @@ package struct Replication {
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
         // Peers compare their hashes (`digest`) to see whether they have the same records. The hash covers only records
-        // that are synced to disk. If the disk is stalled, the hashes could match although this node has newer records.
-        // So send an inverted hash, which will not match.
+        // that are synced to disk. If the disk is stalled, this node may have unsynced records, so a matching hash
+        // would mislead the peer. In that case, invert the hash to force a mismatch.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -286,8 +286,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the most recent epoch that has ended. An epoch lasts from a node's start to its next stop. Only
-    /// the epochs from which this node has synced records to disk are considered.
+    /// For each node, its most recent epoch that has ended. An epoch lasts from a node's start to its next stop. An
+    /// epoch counts only if at least one of its records has been synced to the local disk.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -296,8 +296,8 @@ package struct Replication {
             if replicated.removed.contains(node) {
                 ended[node] = epochs.last
             } else {
-                // Each start of a node begins a new epoch. If the node's current epoch is unknown, assume that its
-                // newest known epoch has not ended.
+                // Each start of a node begins a new epoch, so all epochs before the current one have ended. If we do
+                // not know which epoch is current, use the newest one that we have seen.
                 let present = node == own.node ? own.epoch : index(of: node).flatMap { lanes[$0].epoch } ?? epochs.last!
                 ended[node] = epochs.last { $0 < present }
             }
@@ -331,8 +331,8 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When the caller must next call ``advance(in:)``. The caller must do so even if it has called other methods in
-    /// the meantime.
+    /// Returns the time at which the caller must next call ``advance(in:)``. Calling other methods does not replace
+    /// that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
     }
@@ -403,7 +403,7 @@ package struct Replication {
         presence.entries(of: PresenceScope(kind: .member, topic: topic))
     }
 
-    /// The number of clients in a topic on all nodes.
+    /// The number of clients in a topic's presence list, counted across all nodes.
     package func memberCount(of topic: TopicName) -> Int {
         presence.count(of: PresenceScope(kind: .member, topic: topic))
     }

@@ -54,9 +54,9 @@ package struct ReplicationSettings: Sendable {
     /// synced to disk. Nodes normally exchange only a hash of that list, and send a full report when their hashes
     /// differ.
     package let vectorInterval: Duration = .seconds(1)
-    /// How long all members must report the same digest before this node trusts that it is up to date. A *digest* is a
-    /// hash that summarizes which records a member has on disk. After this time, this node assumes that it has every
-    /// record from processes that have exited.
+    /// How long all members must agree on which records they have on disk. They compare a hash (digest) of those
+    /// records. After this time, this node assumes that it has every record written by node processes that have since
+    /// exited.
     package var agreementInterval: Duration = .seconds(5)
     /// How long this node waits for records that it has requested from a peer. If none arrive in this time, it asks
     /// another peer.
@@ -85,8 +85,8 @@ package struct ReplicationSettings: Sendable {
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package let fetchTimeout: Duration = .seconds(10)
-    /// Limits how many partitions of memory topics can wait for missing messages from one peer. Once the limit is
-    /// reached, missing messages in other partitions are reported as lost.
+    /// For each peer, the maximum number of memory-topic partitions whose missing messages this node tries to fetch. If
+    /// a further partition has missing messages, they are reported as lost.
     package var maximumMemoryGaps = 16_384
     /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
     /// topics that it checks in each step of the scan. One step runs per ``interestScanInterval``.

@@ -53,8 +53,8 @@ package struct Scheduler {
         var next: [String: WallTime] = [:]
         for schedule in schedules where Self.order(of: schedule.id, living).first == own {
             let earliest = now - Self.misfireWindow
-            // If the last check seems to lie far in the future, the clock was set back, so ignore that time. Using it
-            // would keep the schedule from firing until the clock has caught up.
+            // If the time of the last check is far in the future, the clock must have been set back. Ignore that time,
+            // or the schedule would not fire until the clock has caught up.
             let last = considered[schedule.id].flatMap { $0 > now + Self.misfireWindow ? nil : $0 } ?? earliest
             guard !running.contains(schedule.id) else {
                 next[schedule.id] = schedule.action.isRetried ? last : max(now, last)
@@ -95,8 +95,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether the node retries a run that it cannot carry out now. If false, the node skips that run. A run can be
-    /// blocked by a temporary error, or by a previous run that has not finished yet.
+    /// Whether the node retries a blocked run of this action (true) or skips it (false). A run can be blocked by a
+    /// temporary error, or because the previous run has not finished yet.
     package var isRetried: Bool {
         switch self {
         case .publish: true

@@ -108,9 +108,9 @@ struct CentrifugoChannel {
         defaults.retention = namespace.history == .unlimited ? nil : namespace.history
         guard !isOwnedByUser else { return defaults }
         defaults.owner = CentrifugoSettings.serverUser
-        // `.standard` lets everybody read the topic. That is unsafe if a client chose the name and it is an ordinary
-        // topic name. The client could pick a name that another application is about to use for a private topic. By
-        // creating the topic first, the client could read that application's messages.
+        // `.standard` lets everybody read the topic. Do not use it if a client chose a plain name, such as `orders`.
+        // Another application may be about to use that name for a private topic. By creating the topic first, the
+        // client could read that application's messages.
         if isNamedByBackend || !isPlain { defaults.permission = .standard }
         return defaults
     }

@@ -81,8 +81,8 @@ struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// Where to start reading the history; nil if `epoch` is malformed. If `epoch` is empty, `offset` is taken to be
-    /// one of this node's own message numbers.
+    /// Where to start reading the history. `epoch` identifies the node process that issued the message number `offset`;
+    /// an empty `epoch` means this one. The result is nil if `epoch` is malformed.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

@@ -112,8 +112,9 @@ package protocol CentrifugoAuthority: AnyObject, Sendable {
 
     /// Verifies a token's signature, audience and issuer, and returns its claims as JSON.
     ///
-    /// A node with neither authentication nor a Centrifugo configuration verifies nothing. It returns the unverified
-    /// claims if anonymous clients are admins, and nil otherwise.
+    /// If authentication is off and the node has no Centrifugo configuration, nothing is verified. The result is then
+    /// nil, unless the node gives admin rights to clients without credentials. Such a node returns the unverified
+    /// claims.
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]?
 
     /// Returns the client's identity and permissions. `claims` are those of its connection token, or nil if it sent no

@@ -58,8 +58,8 @@ package final class GraphQLConversation: Dialect {
 
     /// The filter for messages from unauthenticated clients. It allows every message type of the subprotocol.
     ///
-    /// A message that comes too early must be answered with a special close code. So the conversation rejects such a
-    /// message itself, before any GraphQL is parsed.
+    /// Even `subscribe` passes, because the protocol requires the close code 4401 if a client subscribes before it is
+    /// authenticated. The conversation sends that code itself, before any GraphQL is parsed.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 

@@ -163,10 +163,12 @@ struct LensesAnswer {
         private var bytes = 2 << 20
         private var fields = 20_000
 
-        /// Returns the parsed message if it is an object and fits into the rest of the budget.
+        /// Parses a message, and subtracts its bytes and fields from the budget. Returns nil if the message is not a
+        /// JSON object or exceeds the remaining budget.
         mutating func admit(_ message: [UInt8]) -> JSONView? {
             guard message.count <= bytes else { return nil }
-            // Charge the bytes first, because parsing takes time even if the message is not flattened.
+            // Subtract the message's size from the budget before parsing it. Parsing takes time even if the checks
+            // below reject the message.
             bytes -= message.count
             guard let view = try? JSONView(parsing: message), view.kind == .object else { return nil }
             let count = view.memberCount

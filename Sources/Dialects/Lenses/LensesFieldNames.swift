@@ -1,9 +1,9 @@
 import Broker
 
-/// Gives each field of a result row a name of its own. If `id` is already in use, the field becomes `id_1`.
+/// Makes the field names in a result row unique. For example, a second field named `id` becomes `id_1`.
 ///
-/// Use one value for all rows of a result. Names are compared as bytes, because hashing a `String` with many combining
-/// marks is slow.
+/// Use the same instance for all rows of a result. Names are compared as bytes, because hashing a `String` with many
+/// combining marks is slow.
 struct LensesFieldNames {
     /// Maps each name in the current row to its highest number, for example `id` to 2 after `id_2`. The search for a
     /// free name continues from that number, so it stays fast even with thousands of duplicates.
@@ -36,7 +36,7 @@ struct LensesFieldNames {
         return String(decoding: unique, as: UTF8.self)
     }
 
-    /// Returns the first numbered form of `name` that no column has reserved. The search starts at the number `start`.
+    /// Adds a number to `name`, as in `id_2`. Counts up from `start` until the resulting name is not in `reserved`.
     private mutating func firstUnreserved(
         _ name: [UInt8], from start: Int, _ reserved: ReservedNames
     ) -> (name: [UInt8], number: Int) {

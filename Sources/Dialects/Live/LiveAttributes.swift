@@ -67,8 +67,8 @@ struct LiveAttributes {
 
     private static let topicKeys: [StaticString] = ["topicName", "topic", "name"]
 
-    /// Like ``topicTexts(upTo:)``, but the caller passes the values of the attributes `topicName`, `topic` and `name`
-    /// in `spellings`.
+    /// Like ``topicTexts(upTo:)``, for a caller that has already looked up the attributes. `spellings` holds the values
+    /// of `topicName`, `topic` and `name`, the three ways to name a topic.
     private func topicTexts(_ spellings: [JSONView?], upTo limit: Int) throws(Refusal) -> [String] {
         let given = spellings.compactMap { $0 }.filter { !$0.isNull }
         guard let value = given.first else {

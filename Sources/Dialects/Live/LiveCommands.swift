@@ -135,7 +135,8 @@ package enum LiveCommands {
         }
     }
 
-    /// - Parameter fields: the values of ``publishKeys``. Those that name the topic are ignored.
+    /// - Parameter fields: the request's value for each key in ``publishKeys``. The topic comes from the parameter
+    ///   `topic`, not from these values.
     static func publish(
         _ fields: JSONFields, of attributes: LiveAttributes, to topic: TopicName, hasID: Bool
     ) throws(Refusal) -> Command.Publish {
@@ -162,7 +163,8 @@ package enum LiveCommands {
         return publish
     }
 
-    /// Applies the attributes in ``publishKeys`` that most publishes do not have.
+    /// Parses the rarely used attributes, such as `ttl` and `headers`, and stores them in `publish`. ``publishKeys``
+    /// lists all attributes.
     private static func applyRareFields(
         _ fields: JSONFields, of attributes: LiveAttributes, _ message: JSONView, to publish: inout Command.Publish
     ) throws(Refusal) {
@@ -181,8 +183,8 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // A request can create only one topic. If it has several names, join them with commas. A topic name must not
-        // contain a comma, so the request then fails.
+        // A request that names several topics must fail. Joining the names with commas ensures this, because a comma is
+        // invalid in a topic name.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream

@@ -35,8 +35,8 @@ struct LiveMessage {
         try self.init(try view.requestFields(Self.keys), method: &method, id: &id)
     }
 
-    /// Finds the top-level fields of a text frame, and the attributes of a publish, in one pass. Returns false for an
-    /// invalid or unusual frame, which needs ``init(text:method:id:)``.
+    /// A fast path that finds a text frame's top-level fields and its publish attributes in one pass. Returns false if
+    /// the frame is invalid or unusual. The caller must then parse it with ``init(text:method:id:)``.
     static func withFields(in text: [UInt8], _ body: (_ top: JSONFields, _ attributes: JSONFields) -> Void) -> Bool {
         JSONFields.parse(text, keys, innerNames: LiveCommands.publishKeys, at: 2, body)
     }

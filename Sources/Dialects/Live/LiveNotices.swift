@@ -35,7 +35,8 @@ enum LiveNotices {
         return writer.bytes
     }
 
-    /// Encodes the fields of the first message that are the same for all sessions. The result has no enclosing braces.
+    /// Every session starts with a greeting from the node. This function encodes the part of the greeting that is the
+    /// same for all sessions. The result is a list of JSON fields without enclosing braces.
     static func fields(ofNode name: String, cluster: String, limits: SessionLimits?) -> [UInt8] {
         var writer = JSONWriter()
         writer.key("node")

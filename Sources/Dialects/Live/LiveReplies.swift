@@ -149,7 +149,8 @@ enum LiveReplies {
         LiveCursors.write(page.cursor, to: &writer)
         writer.key("more")
         writer.bool(page.more)
-        // Report the gaps: messages that are corrupt on this node and that no other node has.
+        // Report the gaps. A gap is a range of messages that are corrupt on this node, with no intact copy on any other
+        // node.
         if !page.gaps.isEmpty {
             writer.key("gaps")
             writer.beginArray()

@@ -65,8 +65,8 @@ package final class MQTTConversation: Dialect {
 
     package var bufferedInputBytes: Int { decoder.backlog }
 
-    /// MQTT checks authentication itself, so the gate lets everything pass. A client cannot skip the check, because its
-    /// first packet must be CONNECT.
+    /// This class authenticates the client itself when it handles CONNECT, so the gate lets everything pass. A client
+    /// cannot skip authentication, because its first packet must be CONNECT.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {

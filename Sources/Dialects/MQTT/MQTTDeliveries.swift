@@ -72,8 +72,8 @@ struct MQTTDeliveries {
         turn.send(.pubrel, id: id)
     }
 
-    /// Called when the broker refuses to record a client's PUBREC. Throws if the refusal is temporary. Otherwise, if
-    /// this connection does not know the packet id, sends PUBREL so that the client can forget the id.
+    /// Called when the broker refuses to record a client's PUBREC. A temporary refusal is thrown as an error. If the
+    /// refusal is permanent and the packet id is unknown, sends PUBREL so that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
         if expected[id] == nil { turn.send(.pubrel, id: id) }

@@ -5,8 +5,8 @@ import Model
 package struct MQTTSettings: Sendable {
     /// The longest time that a session is kept without a connection; default 7 days.
     package var sessionExpiry: Duration = .seconds(7 * 86_400)
-    /// If an MQTT 5 client requests a longer keep-alive than this, CONNACK tells it to use this value; default 60 s.
-    /// The node still enforces only the keep-alive that the client requested.
+    /// The keep-alive that the node asks an MQTT 5 client to use, in CONNACK, if the client requested a longer one;
+    /// default 60 s. Some clients ignore this, so the node's timeout is still based on the client's own value.
     package var keepAlive: Duration = .seconds(60)
     /// The time limit from opening a connection until the node sends CONNACK; default 10 s.
     package var connectLimit: Duration = .seconds(10)

@@ -83,9 +83,9 @@ extension MQTTProperties {
     }
 
     fileprivate mutating func appendUserProperties(of message: Message) {
-        // Validating text is slow, and for a message from the log it would be repeated for each subscriber. Skip it if
-        // an MQTT client published the message, because the text was then validated on arrival. Only messages from MQTT
-        // clients can have the QoS header.
+        // Validating the headers' text is slow, and is repeated for each subscriber that reads the message from the
+        // log. Skip the validation if the message has the QoS header. Such a message came from an MQTT client, so it
+        // was already validated on arrival.
         let hasValidText = message.header(MQTTHeader.qos) != nil
         func isValid(_ text: [UInt8]) -> Bool { hasValidText ? text.count <= UInt16.max : String(mqtt: text) != nil }
         for header in message.headers {
@@ -111,8 +111,8 @@ extension Message {
 }
 
 extension EventEncoding {
-    /// Encodes an event as a QoS 0 PUBLISH. The bytes are shared by all subscriptions that use this MQTT version and
-    /// the broker's fan-out (see ``MQTTSubscriptions``).
+    /// Encodes an event as a QoS 0 PUBLISH for the broker's fan-out (see ``MQTTSubscriptions``). Subscribers with the
+    /// same MQTT version share the encoded bytes.
     static func mqtt(_ version: MQTTVersion) -> EventEncoding {
         EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
             let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }

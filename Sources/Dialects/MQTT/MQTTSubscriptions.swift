@@ -28,9 +28,11 @@ struct MQTTSubscriptions {
         /// Whether the client gets the retained messages that match the filter.
         var wantsRetained: Bool { retainHandling == .always || (retainHandling == .ifNew && isNew) }
 
-        /// Call this when a SUBSCRIBE packet lists the same filter again. The later options replace the earlier ones.
-        /// The repeated filter never counts as a new subscription, and does not cancel an earlier request for retained
-        /// messages.
+        /// Call this when one SUBSCRIBE packet lists the same filter twice. The second entry's options replace the
+        /// first entry's.
+        ///
+        /// If the first entry asked for retained messages, the client still gets them. The second entry can ask for
+        /// them only with `.always`, because the subscription is no longer new.
         fileprivate mutating func replaceOptions(with later: MQTTSubscription.Options) {
             options = later
             if later.retainHandling == .always { retainHandling = .always }
@@ -64,13 +66,15 @@ struct MQTTSubscriptions {
     /// right after a SUBSCRIBE waits until the subscription is active, so the client receives its own message.
     var isChanging: Bool { change != nil }
 
-    /// Whether the client has a subscription that names exactly this topic and uses the broker's fan-out.
+    /// Whether the client receives this topic through the broker's fan-out (see ``MQTTSubscriptions``). Wildcard
+    /// subscriptions do not count.
     func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
 
     /// Starts to handle a client's SUBSCRIBE packet.
     ///
-    /// If the packet repeats a filter, the broker gets that filter only once, with its last options. A repetition takes
-    /// only a few bytes in the packet, but a request that waits in the broker takes about 1 KB.
+    /// If the packet lists a filter several times, the broker gets only one request for it, with the options of the
+    /// last occurrence. Otherwise a small packet could use a lot of memory, because each queued request takes about 1
+    /// KB.
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
         let ids = wanted.map { MQTTSubscription.id(of: $0.text) }
         usesFanOut = usesFanOut && wanted.allSatisfy(\.options.isPlain) && ids.allSatisfy { $0?.group == nil }
@@ -181,10 +185,10 @@ struct MQTTSubscriptions {
         change?.granted[position]?.isNew = isNewToConsumer && !isReplaced
     }
 
-    /// Refuses one filter.
+    /// Refuses the filter at `position` in the client's packet.
     ///
-    /// - Throws: if the reason is temporary. The error closes the connection, so that the client reconnects and tries
-    ///   again.
+    /// - Throws: if the cause of the refusal is temporary, such as a busy node. The error closes the connection, so
+    ///   that the client reconnects and tries again.
     private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
         let reason = MQTTReason(refusal)
         guard !reason.isTemporary else { throw MQTTFailure(refusal) }

@@ -167,9 +167,9 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // Report each failed message only once. If the topic is missing, the code below asks the broker to create it
-        // and to publish the message again. If the topic cannot be created, both requests fail. The client has then
-        // already received the first error, and `messages` has no entry. So ignore the second error.
+        // If `messages` has no entry, the client already got an error for this message, so send no second one. This can
+        // happen when the topic is missing. The code below then sends two requests: create the topic, and publish
+        // again. If the first request fails, so does the second.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

@@ -105,7 +105,8 @@ package final class PusherApp: Sendable {
     /// Returns the reason why a client may not use the app, or nil if it may.
     ///
     /// For a normal app, the result is always nil. The development app needs a check, because its secret is public. It
-    /// accepts only clients that are anonymous admins on this node. Such clients have full access anyway.
+    /// accepts a client only if the node gives that client the role `admin` without a login, as it does when
+    /// authentication is off. Such a client has full access anyway.
     ///
     /// - Parameter verdict: the result of the node's own authentication of the client.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {

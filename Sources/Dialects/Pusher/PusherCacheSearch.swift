@@ -11,8 +11,8 @@ package struct PusherCacheSearch: Sendable {
     /// The search ignores messages after this cursor. If it is nil, the search starts at the newest message.
     private let end: Cursor?
     private var before: Stamp?
-    /// The search reads the channel's history in pages. This list has the number of messages for each remaining page.
-    /// If no event is found in any of the pages, the search reports a cache miss.
+    /// The sizes of the history pages that the search has yet to read, in messages. If the pages run out before an
+    /// event is found, the search reports a cache miss.
     private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
     /// The cached event; nil if none was found.
     package private(set) var found: Record?

@@ -27,7 +27,7 @@ struct PusherSubscription {
     /// The state that is needed only during setup; nil once the subscription is confirmed.
     private var setup: Setup? = Setup()
 
-    /// The state that is needed only during setup. It is a class, so that its memory can be freed afterwards.
+    /// The state that is needed only during setup. It is a class, so that setting `setup` to nil frees its memory.
     private final class Setup {
         var stage = Stage.reserving
         var position: Cursor?

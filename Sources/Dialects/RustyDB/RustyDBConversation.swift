@@ -229,8 +229,8 @@ package final class RustyDBConversation: Dialect {
         do throws(Refusal) {
             branch = try subscriptions.register(nil, [])
         } catch {
-            // This should never happen, because the client has no other subscriptions yet. If it does, send the client
-            // an error.
+            // `register` should never fail here, because this is the client's first subscription. If it fails anyway,
+            // send the client an error.
             return [.request(Request(reference: RequestReference(id: nil, method: ""), command: .refuse(error)))]
         }
         let reference = RequestReference(id: nil, method: "subscribe", batch: branch.rawValue)

@@ -11,7 +11,8 @@ struct RustyDBSubscriptions {
         /// The client-assigned id as raw JSON, exactly as sent (a string keeps its quotes); `nil` for none.
         let id: [UInt8]?
         let topics: [TopicFilter]
-        /// `topics` in sorted order. Used only without an id: the client then unsubscribes by naming the topics.
+        /// `topics` in sorted order. If the subscription has no id, the client unsubscribes by listing the topics, and
+        /// this array identifies the subscription.
         let sortedTopics: [TopicFilter]
         /// The number of topics for which the subscription is still pending.
         var waiting: Int

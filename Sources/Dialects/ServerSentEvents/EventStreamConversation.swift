@@ -104,8 +104,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
-            // A stream without `topics` subscribes to `$schedules` automatically. The broker has refused that
-            // subscription. Do not tell the client, which never asked for that topic.
+            // The broker has refused the subscription to `$schedules`. Do not report this, because the client never
+            // asked for that topic: it is added automatically when the request has no `topics` parameter.
             countAnsweredSubscription()
             return []
         case .refused(let refusal):

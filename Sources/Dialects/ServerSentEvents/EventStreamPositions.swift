@@ -19,8 +19,8 @@ struct EventStreamPositions {
     static let textLimit = 4_096
     /// The maximum number of topics for which one event id stores a read position.
     static let topicLimit = 512
-    /// How far back a resumed stream starts in a topic that is missing from an incomplete event id: 60 s. If the id's
-    /// time is 12:00:00, the topic is read from 11:59:00.
+    /// An event id may not have room for the positions of all topics. When a client resumes, each omitted topic is read
+    /// from this long before the id's timestamp: 60 s.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit of an event id before base64url encoding, in bytes. The id's header is not counted.

@@ -100,12 +100,12 @@ struct Checkpoint: Sendable {
     }
 }
 
-/// A checkpoint that is ready to be written, on any thread.
+/// A checkpoint that is ready to be written. Any thread may write it.
 ///
-/// The heads are encoded only while the file is written. Each repeats the name of its topic, so all of them together
-/// could take a large share of the node's memory.
+/// The heads (the last offset of each partition) are not encoded until the file is written. Each encoded head includes
+/// its topic's name, so encoding them all in advance could take much of the node's memory.
 struct EncodedCheckpoint: Sendable {
-    /// The heads are written in chunks of about this many bytes.
+    /// `heads` (the last offset of each partition) is written in chunks of about this many bytes.
     private static let chunkSize = 256 << 10
 
     fileprivate let version: UInt8
@@ -115,7 +115,8 @@ struct EncodedCheckpoint: Sendable {
 
     /// Writes and syncs the file, atomically.
     func write(to name: String, in storage: any Storage) throws(StorageError) {
-        // The header comes first and describes the whole content, so the heads are encoded twice.
+        // The file starts with the content's length and checksum. So encode the content twice: first to compute these
+        // two values, and then to write it.
         var (length, checksum) = (0, UInt32(0))
         try forEachChunk { chunk in
             length += chunk.count

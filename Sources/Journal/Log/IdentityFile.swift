@@ -58,8 +58,8 @@ package struct IdentityFile: Equatable, Sendable {
             epoch: Epoch(start: start, after: known?.epoch, random: &random))
         do {
             do { try identity.store(storage) } catch StorageError.full {
-                // The node must be able to start on a full disk. Otherwise it could never free space, because only a
-                // running node deletes old data.
+                // Release the reserved disk space and try again. The node must start even on a full disk, because only
+                // a running node can free space by deleting old data.
                 try DiskReserve.releaseBeforeStart(in: storage)
                 try identity.store(storage)
             }

@@ -48,7 +48,8 @@ extension Log {
     private mutating func writeBatch(_ writer: inout BatchWriter) throws(StorageError) -> UInt32 {
         let firstSequence = writer.frames[0].sequence
         try segments.cleanTail(in: storage)
-        // A segment from an older build has no salt, so it gets no more batches.
+        // Start a new segment if the active one is full, or if it holds batches from an older build, which have no
+        // salt.
         var isNew = true
         if let active = segments.active,
             active.size == SegmentFormat.headerSize
@@ -148,9 +149,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // `record` depends on the first `record.seen` topic and membership changes of its writer. This node must have
-        // received those changes, or it would not have accepted `record`. So mark them as received, even if they are
-        // now damaged on disk.
+        // `record.seen` is the number of topic and membership changes that the record's writer had written before it.
+        // This node accepts a record only after it has all those changes. So mark them as received, even if they have
+        // since been damaged on disk.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {

@@ -23,8 +23,8 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. They have a ring buffer, but that alone does not identify them: a disk topic has one
-            // too if another node created a memory topic with the same name. So also check the registry.
+            // Skip memory topics. Checking for a ring buffer is not enough, so also check the registry. A disk topic
+            // can have a ring buffer too, if another node created a memory topic with the same name.
             guard !topics.hasRing(key) || registry.topic(key.name)?.durability == .disk, let topic = topics[key] else {
                 continue
             }

@@ -6,9 +6,9 @@ extension Log {
     /// After a clean ``close()``, this method loads the saved indexes. Otherwise it rebuilds them by reading every
     /// segment. It skips damaged parts, and truncates an unfinished write at the end.
     ///
-    /// - Parameter now: the current time, or nil to keep messages of any age in ``Recovered/recent``. If you pass a
-    ///   time, that list goes back only ``LogSettings/duplicateWindow`` from the newest message that is not dated in
-    ///   the future.
+    /// - Parameter now: the current time. If it is set, ``Recovered/recent`` leaves out messages that are more than
+    ///   ``LogSettings/duplicateWindow`` older than the newest message. A message dated after `now` does not count as
+    ///   the newest. Pass nil to keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -34,7 +34,8 @@ struct Recovery {
     var missing: Set<UInt64> = []
     /// The salt at the start of each segment, by the segment's first local sequence number.
     private(set) var salts: [UInt64: BatchSalt] = [:]
-    /// The table of each row that was read since old versions were last dropped.
+    /// Whenever recovery reads a row, it adds the row's table to this list. The list covers the rows read since
+    /// recovery last dropped outdated row versions.
     var recentRows: [TopicGeneration] = []
     /// The error for a record that has a correct checksum but could not be decoded.
     var refusal: FormatError?
@@ -128,12 +129,12 @@ struct Recovery {
         }
     }
 
-    /// Reads the salt of the batch at `position`. This must be the known start of a batch, so that the header cannot be
-    /// a forgery inside a payload.
+    /// Reads the ``BatchSalt`` from the batch header at `position`. The caller must be sure that a batch starts there.
+    /// At any other position, this method could read a fake header that a client put into a payload.
     ///
     /// - Parameter previous: the salt of the previous segment. It is used if the header is damaged or unreadable.
     func readSalt(of firstSequence: UInt64, at position: Int, default previous: BatchSalt?) -> BatchSalt? {
-        // A repaired segment can begin with a few filler bytes, so the header may be a little later.
+        // Read extra bytes, because a repaired segment can have a few filler bytes before the batch header.
         let count = 2 * SegmentFormat.batchHeaderSize
         guard let bytes = try? log.storage.read(SegmentFormat.name(of: firstSequence), at: position, count: count)
         else { return previous }
@@ -147,8 +148,8 @@ struct Recovery {
 
     /// Finds the last record that is known to be synced.
     ///
-    /// Records are written in batches. The header of each batch says how far the log had been synced at the time. Newer
-    /// batches never have a lower value, so the method reads only back to the newest segment that has a batch.
+    /// Records are written in batches. Each batch header says how far the log was synced when the batch was written.
+    /// This value never decreases, so it is enough to read the newest segment that contains a batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)

@@ -145,9 +145,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // The peer accepts this record only after it has the system records (topic and membership changes) that the
-            // record's writer wrote earlier. If this log no longer has some of those records, mark them as absent.
-            // Otherwise the peer would keep waiting for them.
+            // This record depends on earlier system records (topic and membership changes) from the same writer. The
+            // peer will not accept it without them. If some are no longer in this log, mark them as absent, so that the
+            // peer stops waiting for them.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }
@@ -159,8 +159,8 @@ extension Log {
         return true
     }
 
-    /// Adds a note to the scan's result that this log no longer has the remaining records up to `position`. Returns
-    /// false, and adds no note, if a repair could still restore any of those records.
+    /// Reports the remaining records up to `position` as absent in the scan's result. If a repair could still restore
+    /// any of them, reports nothing and returns false.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {
@@ -168,7 +168,7 @@ extension Log {
         guard progress.positions[index] < position else { return true }
         let run = AbsentRange(origin: origin, slot: slot, from: progress.positions[index] + 1, to: position)
         if let recoverable = repairs.firstRecoverable(origin, slot, from: run.from, to: run.to) {
-            // Make the next scan start early enough to find the repaired records once they are inserted.
+            // The missing records may still be repaired. Make the next scan start early enough to find them.
             progress.chunk.next = min(progress.chunk.next, recoverable)
             progress.chunk.isHeldUp = true
             return false

@@ -29,7 +29,8 @@ package struct LogSettings: Sendable {
     /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:
     /// no reserve.
     package var reserveBytes = 0
-    /// The salt for a log that has none yet. A node must choose it at random. The default is a constant, for tests.
+    /// The ``BatchSalt`` to use if the log does not have one yet. The default is a constant, meant for tests. A real
+    /// node must set a random value.
     package var salt = BatchSalt(randomBits: 0)
 
     package init() {}

@@ -17,8 +17,8 @@ package struct Recovered: Sendable {
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
     /// Parts of the log that were damaged after they had been synced. Their records cannot be read.
     package var holes: [LogHole] = []
-    /// The part that recovery has cut off the end of the log, because a write did not finish. The cut begins at the
-    /// first batch that is damaged and is not known to have been synced.
+    /// The part that recovery removed from the end of the log, because a write did not finish. Recovery looks at the
+    /// batches after the last known sync, and truncates the log at the first damaged one.
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []

@@ -176,8 +176,11 @@ extension Recovery {
     /// Recovery drops the old versions of rows each time it has read this many rows.
     private static let rowsPerCleanup = 20_000
 
-    /// Drops old versions of rows from time to time, because the disk can hold far more of them than the memory can.
-    /// Their replacements count as durable: recovery syncs all that it has read before the log can delete a file.
+    /// Counts a recovered row. After every `rowsPerCleanup` rows, drops the outdated row versions from memory, because
+    /// the disk can hold far more of them than fit in memory.
+    ///
+    /// Normally, an outdated version must be kept until the newer version is synced. Here there is no need to wait:
+    /// recovery syncs everything that it has read before the log can delete any file.
     private mutating func countRow(_ row: Message) {
         recentRows.append(TopicGeneration(name: row.topic, generation: row.generation))
         guard recentRows.count >= Self.rowsPerCleanup else { return }

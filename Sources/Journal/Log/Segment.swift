@@ -48,9 +48,10 @@ package struct Segment: Sendable {
         marks.append((sequence, position))
     }
 
-    /// Counts `count` records of one journal. `record` is the last of them.
+    /// Adds `count` records of one journal to the segment's totals. `record` is the last of these records.
     ///
-    /// A journal's first record in this segment needs a call of its own, so that `firstPositions` gets its position.
+    /// Add a journal's first record in this segment separately, with a `count` of 1. Otherwise, `firstPositions` would
+    /// store the position of a later record.
     mutating func add(_ record: Record, sequence: UInt64, count: Int = 1) {
         lastSequence = max(lastSequence, sequence)
         recordCount += count

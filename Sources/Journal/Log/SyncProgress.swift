@@ -1,4 +1,4 @@
-/// How much of the log survives a power failure, and what the next sync must include.
+/// Tracks how much of the log is synced to disk, and what the next sync must include.
 package struct SyncProgress: Sendable {
     /// Every record up to this local sequence number survives a power failure.
     package private(set) var through: UInt64 = 0

@@ -20,8 +20,7 @@ struct ClockOffsets: Sendable {
 
     /// Converts a timestamp from the clock of the node `origin` to this node's clock.
     ///
-    /// If `origin` has not reported its clock yet, this method uses the reported clock that is closest to this node's
-    /// clock.
+    /// If the clock offset of `origin` is not known yet, the method uses the known offset that is closest to zero.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }
         let offset = offsets[origin.node] ?? offsets.values.min { $0.magnitude < $1.magnitude } ?? 0

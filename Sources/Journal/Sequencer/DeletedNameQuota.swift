@@ -10,18 +10,19 @@ struct DeletedNameQuota: Sendable {
     /// How many bytes of memory the registry needs to remember one deleted topic. If the topic was purged, the registry
     /// keeps only a hash of the name, which needs less.
     private static let nameBytes = (kept: 400, purged: 40)
-    /// Sets the rate at which a user may delete topics. The registry keeps a hash for each purged topic. The rate is
-    /// chosen so that one user needs this many days to fill `limit` bytes with such hashes.
+    /// Determines how fast a user may delete topics. Even after a purge, each deleted topic leaves a hash in the
+    /// registry. At the permitted rate, one user takes this many days to fill `limit` bytes with such hashes.
     private static let daysToRefill = 500
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
-    /// The amount of time that one deletion adds to the debt of the topic's owner. ``DeletedNameQuota`` explains debts.
+    /// Each deletion moves the topic owner's entry in `debtEnds` this much further into the future. See
+    /// ``DeletedNameQuota``.
     private let cost: Duration
-    /// For each owner, when the owner's debt will be paid off. A debt is an amount of time that grows with each deleted
-    /// topic (see ``DeletedNameQuota``). A restart clears all debts.
+    /// The time at which each topic owner's debt reaches zero. Deleting a topic adds to the debt, and the debt shrinks
+    /// as time passes (see ``DeletedNameQuota``). A restart clears all debts.
     private var debtEnds: [String: WallTime] = [:]
-    /// When `debtEnds` has this many entries, the owners whose debts are paid off are removed from it.
+    /// When `debtEnds` grows to this size, its paid-off debts are removed.
     private var pruningCount = 0
 
     /// - Parameter limit: the memory limit for the names of deleted topics, in bytes.
@@ -42,7 +43,7 @@ struct DeletedNameQuota: Sendable {
     }
 
     /// Whether the quota lets the user `owner` create a topic with this name. Reusing the name of a deleted topic is
-    /// always allowed. The registry already remembers that name, so deleting it again adds no name to remember.
+    /// always allowed. The registry already stores that name, so deleting the topic again takes no extra memory.
     func allows(_ name: TopicName, for owner: String, in registry: Registry, at now: WallTime) -> Bool {
         guard let end = debtEnds[owner], end >= now + Self.day else { return true }
         return !isFull(registry) || registry.ended(name) > 0

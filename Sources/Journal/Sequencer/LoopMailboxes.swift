@@ -29,8 +29,8 @@ package struct LoopMailboxes: Sendable {
     private var wildcardCounts: [Int]
 
     private struct Box {
-        /// An array instead of a `Deque`, because a loop usually takes all records at once. It then gets this array
-        /// without a copy, which keeps the time under the sequencer's lock short.
+        /// This is an array rather than a `Deque`, because a loop usually takes all records at once. The array can then
+        /// be handed over without copying, so the sequencer's lock is held only briefly.
         var records: [Sequenced] = []
         /// How many of the records were already taken.
         var start = 0

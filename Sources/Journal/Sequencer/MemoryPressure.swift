@@ -6,11 +6,12 @@ package enum MemoryPressure: Sendable {
     case normal
     /// The node refuses new topics and new table rows.
     case high
-    /// The node refuses new messages too. Clients can still free memory by deleting topics and rows.
+    /// The node refuses new messages, as well as new topics and rows. Clients can still free memory by deleting topics
+    /// and rows.
     case critical
 
-    /// Whether the node must refuse a message. The node's own topics are exempt, because it needs them to keep working.
-    /// But `$retained` holds the payloads of clients, so it is not exempt.
+    /// Whether the node must refuse a message to save memory. The node always accepts messages for its internal topics,
+    /// because it cannot work without them. The exception is `$retained`, which holds clients' payloads.
     func stops(_ draft: Draft) -> Bool {
         self == .critical && !draft.endsRow && (!draft.topic.isTopLevelSystem || draft.topic == .retained)
     }

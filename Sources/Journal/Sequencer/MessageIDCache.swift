@@ -72,7 +72,8 @@ struct MessageIDCache {
         messages[key] = Known(receipt: receipt, arrival: arrival)
         order.append((key, arrival))
         while let oldest = order.first, !oldest.arrival.isWithin(settings.window, of: arrival) { forget(oldest) }
-        // Limit `order`, not `messages`. A client that keeps recreating a topic can insert the same key many times.
+        // Apply the capacity limit to `order`, because it can grow larger than `messages`. If a client keeps recreating
+        // a topic, the same key can be in `order` many times.
         while order.count > settings.capacity, let oldest = order.first {
             forget(oldest)
             lastEviction = oldest.arrival

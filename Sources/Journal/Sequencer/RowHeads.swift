@@ -33,9 +33,8 @@ struct RowHeads: Sendable {
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter original: nil unless this publish is a retry, and another server process has accepted the first
-    ///   attempt. In that case, pass the receipt of the first attempt. The retry then does not overwrite the version
-    ///   that the first attempt created.
+    /// - Parameter original: the receipt of the first attempt, if this publish is a retry of one that another server
+    ///   process accepted; otherwise nil. Such a retry does not overwrite the version from the first attempt.
     func version(
         of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
     ) -> Result<Change, SequencerRefusal> {
@@ -44,9 +43,10 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
-            // A retry gets the same readers as the original write. Otherwise a node that receives the retry first could
-            // show the old value to users who got access later.
-            // If the row has been overwritten, the original readers are unknown. Then nobody may read the retry.
+            // This write is a retry, so it keeps the original write's readers (the users who may read the row).
+            // Otherwise, a node that receives the retry first could show the old value to users who got access later.
+            //
+            // If the row has since been overwritten, the original readers are unknown, so the retry gets no readers.
             let stamp = Stamp(time: original.time, origin: original.partition.origin)
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
@@ -76,8 +76,8 @@ struct RowHeads: Sendable {
         let growth = weight - Self.weight(of: known, key: key)
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
-        // A private row stores a list of readers, so it can count as several rows. Even at the row limit, let a public
-        // row become private if that raises the count by only 1.
+        // Making a public row private adds a list of readers, so the row may now count as more rows (see ``RowSize``).
+        // Allow this even at the row limit, if the count grows by only 1.
         if let known, known.readers == nil, growth == 1 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]
@@ -103,8 +103,8 @@ struct RowHeads: Sendable {
 
     /// Stores `head` as the row's newest version, unless this version or a newer one is already known.
     ///
-    /// - Returns: in `isNewest`, whether `head` was stored. In `replaced`, who was allowed to read the version that
-    ///   `head` replaced.
+    /// - Returns: `isNewest` is true if `head` was stored. `replaced` says who was allowed to read the previous
+    ///   version.
     mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
         isNewest: Bool, replaced: FormerReaders
     ) {

@@ -171,12 +171,11 @@ package struct Sequencer: Sendable {
     /// before A's change, and deliver the message to everybody. So B writes a copy of the change first. C always
     /// applies B's earlier topic changes before B's messages (see `Record.seen`).
     ///
-    /// The copy gets a revision number one lower than A's change, so that it never overrides A's change. The copy still
-    /// overrides the settings from before A's change: even if the revision numbers are equal, the copy has the later
-    /// timestamp.
+    /// If A's change has revision 5, the copy gets revision 4, so that it never overrides the original. The previous
+    /// settings may have revision 4 too. The copy still overrides them, because it has the later timestamp.
     private mutating func restateSettings(of entry: TopicEntry, at wall: WallTime, into batch: inout [Sequenced]) {
-        // This method writes a copy of the last change, with a revision that is lower by 1. Skip a change with revision
-        // 0, because revisions cannot be negative. Such a change is already a copy, written on this or another node.
+        // The copy that this method writes gets the revision `last.revision - 1`, so `last.revision` must be above 0. A
+        // change with revision 0 is itself such a copy, written on this or another node.
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
@@ -251,9 +250,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // If an earlier topic had this name, write its deletion record again. Otherwise a peer that missed the deletion
-        // would acknowledge the new topic, but keep publishing to the old one. Write the deletion after the creation,
-        // so that the peer never sees the name as unused.
+        // If a deleted topic had the same name, write its deletion record again. Otherwise a peer that missed the
+        // deletion would acknowledge the new topic, but keep publishing to the old one. This record comes after the new
+        // topic's creation record, so that the peer always has a topic with this name.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -420,9 +419,8 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has received the record before, but its copy on disk may be damaged. Then the record could not
-            // be loaded at startup, and is missing from `rows`. Merge it again, because later writes to the row depend
-            // on it.
+            // Merge the row even though this node has received the record before. If the copy on disk is damaged, the
+            // row was not loaded into `rows` at startup. Later writes to the row need to find it there.
             _ = mergeRow(record)
             return .known
         }
@@ -446,8 +444,8 @@ package struct Sequencer: Sendable {
         while start < records.count {
             taken[start] = admit(records[start], isSyncDeferred: isSyncDeferred, at: wall, into: &batch) == .taken
             var end = start + 1
-            // Fast path: if this message will be delivered, its topic still exists. So the plain messages that follow
-            // it in the same partition can be accepted without looking up the topic again.
+            // Fast path. If this message was accepted for delivery, we know that its topic exists. So accept the next
+            // messages of the same partition without another topic lookup (see `isPlainSuccessor`).
             if taken[start], !batch[batch.count - 1].isSilent {
                 while end < records.count, records[end].isPlainSuccessor(of: records[end - 1]) {
                     sequence += 1
@@ -461,8 +459,10 @@ package struct Sequencer: Sendable {
         return taken
     }
 
-    /// Notes that a peer's message has arrived. Advances this node's position in the peer's journal, the partition's
-    /// last offset and this node's clock to the values in `record`.
+    /// Notes that a peer's message has arrived. Uses `record` to advance three values:
+    /// - this node's position in the peer's journal
+    /// - the partition's last offset
+    /// - this node's clock
     private mutating func advance(through record: Record, at wall: WallTime) {
         guard let message = record.message else { return }
         vector.advance(record.origin, record.slot, to: record.position)
@@ -595,8 +595,9 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // `known` is a message with the same id. If it has a higher generation, the topic was deleted and created
-            // again. `message` then belongs to the deleted topic, so hide it even if it was published first.
+            // `known` and `message` have the same message id. If `known` has a higher generation, the topic was deleted
+            // and created again, and `message` belongs to the deleted topic. In that case, hide `message` even if it is
+            // the older of the two.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -631,16 +632,18 @@ package struct Sequencer: Sendable {
 }
 
 extension Record {
-    /// Whether the sequencer can accept this record without checks once it has accepted `previous`. True if the record
-    /// directly follows `previous` in the same journal, and both belong to one burst (see `endOfBurst(from:)`).
+    /// Whether this record directly follows `previous` in the same journal and in the same burst (see
+    /// `endOfBurst(from:)`). If so, the sequencer's checks of `previous` cover this record too.
     fileprivate func isPlainSuccessor(of previous: Record) -> Bool {
         previous.position > 0 && position == previous.position + 1 && continuesBurst(of: previous)
     }
 }
 
 extension Receipt {
-    /// Returns a copy of this receipt, for a publisher that has sent the same message again. If the publisher waits
-    /// until its message is stored, it waits for the record with the local sequence number `sequence`.
+    /// Returns a copy of this receipt, for a publisher that has sent the same message again.
+    ///
+    /// - Parameter sequence: the local sequence number of the record that must be on disk before the message counts as
+    ///   stored.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

@@ -69,8 +69,8 @@ package struct TopicGeneration: Hashable, Sendable {
         self.generation = generation
     }
 
-    /// Each message is looked up several times in a `CompactDictionary`, which uses this hash. The name's hash is
-    /// already random, so it does not need to be hashed again.
+    /// This hash must be cheap, because `CompactDictionary` lookups use it several times for each message.
+    /// `name.shortHash` is already well distributed, so no `Hasher` is needed.
     package var hashValue: Int { Int(name.shortHash &+ generation &* 0x9E37_79B9) }
 
     package func hash(into hasher: inout Hasher) { hasher.combine(hashValue) }

@@ -63,9 +63,9 @@ package struct Principal: Equatable, Sendable {
 
     /// Whether both principals are equal, ignoring their ``grants`` and expiry.
     ///
-    /// `==` treats all Unicode spellings of a name as equal. That is safe for the user and groups, because a token must
-    /// have them in Normalization Form C. It is safe for roles and topics, because access checks also ignore their
-    /// spelling.
+    /// Swift's `==` ignores Unicode normalization: "é" equals "e" plus a combining accent. That is safe for the user
+    /// and groups, because a token must have them in Normalization Form C. It is safe for roles and topics, because
+    /// access checks ignore normalization too.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
             && delegatedRights == other.delegatedRights

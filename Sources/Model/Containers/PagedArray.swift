@@ -5,8 +5,8 @@
 /// ones. A paged array grows by adding a page.
 @usableFromInline
 package struct PagedArray<Element>: RandomAccessCollection, MutableCollection {
-    /// Slightly less than a power of two, which leaves room for the array's 32-byte header. With 256 elements, the
-    /// header would push a page into the allocator's next size class, which is up to a quarter larger.
+    /// The number of elements in a page. It is slightly less than 256, to leave room for the array's 32-byte header.
+    /// Otherwise the allocator would round each page up to its next block size, which is up to 25% larger.
     @inlinable static var pageSize: Int { 252 }
 
     /// No page is empty, and all pages except the last one are full.

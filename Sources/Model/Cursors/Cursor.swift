@@ -127,8 +127,8 @@ extension Cursor {
 
     /// Moves the cursor back, so that the message at `offset` is the next one to read in the partition.
     ///
-    /// Does nothing if that message is still unread, or if `offsets` has no entry for the partition. So a partition
-    /// that is marked as completely read normally cannot be rewound, because it has no entry.
+    /// Does nothing if that message is still unread, or if `offsets` has no entry for the partition. Partitions marked
+    /// as completely read normally have no entry, so they cannot be rewound.
     package mutating func rewind(_ partition: Partition, before offset: UInt64) {
         guard let seen = offsets[partition], offset <= seen else { return }
         offsets[partition] = offset > 1 ? offset - 1 : nil

@@ -43,7 +43,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The first protocol version in which a row's deletion also carries the value that the row had.
     package static let formerRows: UInt8 = 5
 
-    /// The first version in which one cursor entry can cover a node's messages across several restarts.
+    /// The first wire version in which a single cursor entry can stand for several runs of a node. A run lasts from the
+    /// node's start until it stops.
     package static let completeRuns: UInt8 = 6
     /// The first version in which nodes may forget the names of deleted topics.
     package static let purges: UInt8 = 7

@@ -25,8 +25,8 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case member = 0
         /// The user is typing.
         case typing = 1
-        /// The connection answers requests in the topic. The entry's `state` holds the connection's address, so that
-        /// nodes can send requests to it.
+        /// The connection answers requests in the topic. The entry's `state` holds the connection's address, which
+        /// tells the nodes where to send requests.
         case responder = 2
         /// The entry's connection is a member of one of the topic's queue groups. Nodes use the entry's `state` to
         /// route messages to the member. Clients do not see `state`.
@@ -127,9 +127,9 @@ package struct PresenceEvent: Equatable, Sendable {
     package let node: String
     /// The id of that node.
     package let nodeID: NodeID
-    /// The size of the topic's presence list after the change, across all nodes. Only entries of the same kind as the
-    /// changed entry are counted. For the kind ``PresenceScope/Kind/subscribers``, this is the number of subscriptions
-    /// instead.
+    /// How many presence entries the topic has after the change, across all nodes. Only entries of the same kind as the
+    /// changed entry count. If that kind is ``PresenceScope/Kind/subscribers``, the value is the number of
+    /// subscriptions.
     package let count: Int
     /// Whether this is the user's first connection in the topic, counting all nodes.
     package let isNewUser: Bool
@@ -188,7 +188,8 @@ package struct PresenceList: Equatable, Sendable {
         self.subscribers = subscribers
     }
 
-    /// Returns a copy of the list for the topic's current generation. Members of other generations are removed.
+    /// Returns a copy of the list without the members of other generations of the topic. A topic gets a new generation
+    /// each time it is created.
     ///
     /// - Parameter generation: the topic's current generation; nil if the topic does not exist.
     package func limited(to generation: UInt32?) -> PresenceList {

@@ -7,8 +7,8 @@
 /// that two partitions are at offsets 2 and 4. A new message in the first partition gets offset 3, so its number is 3 +
 /// 4 = 7.
 package struct Bookmark: Equatable, Sendable {
-    /// Who assigned the number: the node, and the epoch that identifies the node's process. Also holds the topic's
-    /// generation at that time.
+    /// Identifies the process that assigned `number`, by node id and epoch. Also holds the generation that the topic
+    /// had at that time.
     package let issuer: Partition
     /// The reader has seen all messages up to this number.
     package var number: UInt64
@@ -36,7 +36,7 @@ package struct NumberedRead: Equatable, Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// The read starts after a message whose number is from before this node restarted.
+        /// The read starts after the message with this number. This node assigned the number before it restarted.
         ///
         /// - The first value is the message's number.
         /// - The second value is the epoch (the run of this node) in which the message got its number.

@@ -136,8 +136,8 @@ package struct TopicPage: Sendable {
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
-    /// The number of the topic's newest message (see ``Bookmark``). Exception: if the read starts after a given message
-    /// (`.message`), this is the number of the given message.
+    /// A message number (see ``Bookmark``). If the read starts at `.message`, this is that message's number. Otherwise
+    /// it is the number of the topic's newest message.
     ///
     /// It is nil if the read mode is not `numbered`, or if the start position is unknown.
     package var number: UInt64?

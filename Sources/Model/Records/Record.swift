@@ -89,7 +89,8 @@ package final class Message: Sendable, Equatable {
     package let metadata: MessageMetadata?
     private let extras: Extras
 
-    /// The fields that most messages lack. The case for tables is `indirect`, so that a message takes only 160 bytes.
+    /// The fields that most messages lack. The `table` case is `indirect` (stored on the heap), which keeps the size of
+    /// a `Message` at 160 bytes.
     private enum Extras {
         case plain
         case expiring(WallTime)
@@ -215,12 +216,12 @@ package enum TopicChange: Sendable, Equatable {
         owner: String, groups: [String], settings: TopicSettings)
     /// Changes a topic's settings. `revision` is higher than the revision of the old settings (see ``RevisionStep``).
     ///
-    /// Sometimes a node repeats a change that another node made. This ensures that peers have the new settings before
-    /// they get the repeating node's next messages. The repeated change has the original revision minus one, so it
-    /// never overrides the original.
+    /// Sometimes node B writes a copy of node A's change, so that peers get the new settings before B's next messages.
+    /// The copy's revision is one lower than the original's, so the copy never overrides the original.
     ///
-    /// If two users create the same topic concurrently, only one of them becomes its owner. The change takes effect
-    /// only if that user is `owner`. Older nodes send nil for `owner`, which matches any user.
+    /// The change takes effect only if the topic belongs to `owner`. This matters when two users create the same topic
+    /// concurrently, because only one of them ends up owning it. Older nodes send nil for `owner`, which matches any
+    /// user.
     case changed(TopicName, generation: UInt32, revision: UInt64, settings: TopicSettings, owner: String? = nil)
     /// Deletes the topic with this name and generation, and all earlier topics with the same name.
     case destroyed(TopicName, generation: UInt32)

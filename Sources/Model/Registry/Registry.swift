@@ -107,8 +107,8 @@ package struct Registry: Equatable, Sendable {
 
     /// When a schedule was created; zero if the schedule was removed.
     ///
-    /// You can compare this time with a topic's creation time. If the node already knew the topic when it created the
-    /// schedule, the topic's time is earlier. This holds as long as the nodes' clocks differ by less than
+    /// This time can be compared with a topic's creation time. A schedule has a later time than every topic known to
+    /// the creating node at that moment. This holds as long as the nodes' clocks differ by less than
     /// ``HybridClock/maximumDrag``.
     package func creationTime(of schedule: Schedule) -> HybridTime {
         guard let entry = schedules[schedule.id], entry.schedule != nil else { return .zero }
@@ -213,8 +213,8 @@ extension Registry {
         return forgotten?.name(fingerprint)
     }
 
-    /// The records that describe this node's purge. A purge replaces the names of deleted topics with hashes. A
-    /// snapshot includes these records, so that the node that receives it purges the same names.
+    /// The records that tell another node which topic names this node has purged. Purging replaces the names of deleted
+    /// topics with hashes. The records are sent in snapshots, so that the receiving node purges the same names.
     package var purges: [PurgeRecord] {
         guard let forgotten else { return [] }
         return [.begun] + forgotten.all.map { .forgotten($0.fingerprint, generation: $0.ended) }

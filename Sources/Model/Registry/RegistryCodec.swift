@@ -23,10 +23,10 @@ extension TopicEntry {
 
 extension TopicEntry.Generation {
     /// Writes the generation's number and a byte of flags. The flags say which parts follow:
-    /// - 1: the creation.
-    /// - 2: the topic's initial settings, with the stamp of the creation. If those are unknown, this part is the first
-    ///   settings change that has no `owner`.
-    /// - 4: a list of the settings changes that have an `owner`.
+    /// - 1: the properties that were fixed when the topic was created.
+    /// - 2: the topic's initial settings, stamped with the creation time. If this node does not know them, it writes
+    ///   the first entry of `changes` whose `owner` is nil instead.
+    /// - 4: the entries of `changes` whose `owner` is set.
     fileprivate func encode(into writer: inout ByteWriter) {
         var settings = changes.first { $0.owner == nil }
         if let creation, let initialSettings {

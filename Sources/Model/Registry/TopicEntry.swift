@@ -50,8 +50,8 @@ package struct TopicEntry: Equatable, Sendable {
         package let revision: UInt64
         package let stamp: Stamp
         package let value: TopicSettings
-        /// Who owned the topic when these settings were changed. The change applies only if this user is still the
-        /// owner. If nil, the change applies whoever the owner is.
+        /// The topic's owner at the time of this settings change. The change applies only if this user is still the
+        /// owner. If nil, the change applies regardless of the owner.
         package let owner: String?
     }
 
@@ -138,8 +138,8 @@ package struct TopicEntry: Equatable, Sendable {
         return changes
     }
 
-    /// The generation number to use when the topic is next created. Generations end at `UInt32.max`. After the topic
-    /// with that last generation is deleted, the topic cannot be created again.
+    /// The generation number to use when the topic is next created. The highest number is `UInt32.max`. Once that
+    /// generation is deleted, the topic cannot be created again.
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.
@@ -213,7 +213,7 @@ package struct TopicEntry: Equatable, Sendable {
 }
 
 extension TopicEntry.Generation {
-    /// Builds the generation of a newly created topic from the topic's definition.
+    /// Creates the `Generation` value for a new topic, from the topic's definition.
     fileprivate init(creating topic: TopicDefinition) {
         let stamp = Stamp(time: topic.created, origin: topic.creator)
         number = topic.generation
@@ -249,8 +249,8 @@ extension TopicEntry.Generation {
         add(other.changes)
     }
 
-    /// Adds `others` to the stored changes of the topic's settings. Keeps one change for each value of `owner`,
-    /// including nil: the change with the highest revision.
+    /// Merges `others` into `changes`, the stored changes to the topic's settings. If several changes have the same
+    /// `owner` (which may be nil), keeps only the one with the highest revision.
     mutating func add(_ others: [TopicEntry.Settings]) {
         var owners: Set<String?> = []
         changes = (changes + others).sorted { $0.precedes($1) }.filter { owners.insert($0.owner).inserted }

@@ -42,15 +42,15 @@ package final class TopicVersion: Equatable, Sendable {
     package func isReached(by entry: TopicEntry?) -> Bool {
         if generation <= entry?.ended ?? 0 { return true }
         guard let own = entry.map(TopicVersion.init(of:)), own.generation == generation, let creation,
-            // If two nodes created the topic at the same time, the earlier creation wins and counts as the newer
-            // version.
+            // If two nodes created the topic at the same time, the earlier creation wins. So this node is also up to
+            // date if it knows an earlier creation than `creation`.
             let ownCreation = own.creation, ownCreation <= creation
         else { return false }
         guard let change else { return true }
         if ownCreation == creation { return own.change.map { $0 >= change } ?? false }
-        // Two nodes created the topic at the same time, and the earlier creation won. The sender has changed the
-        // settings of the topic that lost, so the change may never be applied on this node. Check only that this node
-        // has received the change, or a newer one.
+        // Two nodes created the topic at the same time, and only the earlier creation counts. The sender's settings
+        // change was based on the later creation, so this node may never apply it. It is enough that this node has
+        // received that change or a newer one.
         let known = entry?.generations.first { $0.number == generation }?.changes.first
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }

@@ -19,8 +19,9 @@ extension RowDraft {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // Refuse to overwrite a row that the publisher may not read. A publisher who may not create rows gets
-        // `.forbidden(.create)`. A missing row gives the same error, so this publisher cannot tell that the row exists.
+        // Refuse to overwrite a row that is hidden from the publisher. If the publisher lacks the right to create rows,
+        // return `.forbidden(.create)`, just as if the row did not exist. The error then does not reveal the hidden
+        // row.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
         // The table's owner can delete any row, even a row that the owner may not read. Otherwise any user could occupy

@@ -78,9 +78,9 @@ package enum FormerReaders: Equatable, Sendable {
     /// Everybody who may read the table.
     case everybody
 
-    /// Returns these former readers plus `readers`.
+    /// Returns a copy of this value with `readers` added.
     ///
-    /// - Parameter readers: who could read another version of the row; nil if everybody could.
+    /// - Parameter readers: the readers of another version of the row; nil if that version was visible to everybody.
     package func adding(_ readers: RowReaders?) -> FormerReaders {
         guard let readers else { return .everybody }
         switch self {

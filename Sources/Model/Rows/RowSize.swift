@@ -39,14 +39,14 @@ extension RowVersion {
 /// Computes how much a row counts toward the node's limit on the number of rows. A row with a long key or many readers
 /// counts as several rows.
 package enum RowSize {
-    /// A row's weight grows by 1 for every 256 bytes of memory used by its key and the names of its readers.
+    /// A row counts as one extra row for every 256 bytes of memory used by its key and its readers' names.
     private static let bytesPerRow = 256
 
     /// How much a row counts toward the row limit; at least 1.
     ///
-    /// The weight never increases when a client deletes the row, changes its value, or removes names from its list of
-    /// readers. Such a write copies the current readers to the list of former readers. The weight already includes the
-    /// memory for this copy, even before the copy is made.
+    /// When a client deletes a row, changes its value, or removes some of its readers, the current readers are copied
+    /// to the list of former readers. The weight includes the memory for that copy in advance. So these writes never
+    /// increase the weight.
     package static func weight(key: String, readers: RowReaders?, former: FormerReaders) -> Int {
         let current = readers?.memorySize ?? 0
         var size = key.memorySize + current

@@ -4,8 +4,8 @@ package struct RowVersion: Equatable, Sendable {
     /// The row's revision number, starting at 1. The node that accepts a write takes the row's highest known revision
     /// and adds 1. It adds more if the write revokes access: see ``RevisionStep``.
     ///
-    /// A node sometimes stores a retried write again, although it has the original (see ``Draft/needsOwnRecord``). That
-    /// copy gets revision 0, so that it cannot replace the original.
+    /// When a client retries a write, a node sometimes stores a second copy (see ``Draft/needsOwnRecord``). That copy
+    /// gets revision 0, so that it cannot replace the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -84,7 +84,7 @@ package enum RowEvent: String, Sendable {
 
 /// What a publisher wants to do with a row, and the publisher's rights.
 package struct RowDraft: Sendable {
-    /// Whether the write keeps or replaces the list of who may read the row.
+    /// Whether the write keeps or replaces the row's readers: the users and groups that may read the row.
     package enum Readers: Sendable {
         /// The row's readers stay the same. A new row is visible to everybody who may read the table.
         case kept

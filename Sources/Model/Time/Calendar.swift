@@ -22,8 +22,8 @@ package struct Calendar: Sendable {
     }
 
     /// - Parameters:
-    ///   - system: the system's clock. It is trusted at the start.
-    ///   - steady: a monotonic clock that continues while the machine sleeps.
+    ///   - system: the current time of the system clock. The calendar assumes that this first reading is correct.
+    ///   - steady: the current time of a monotonic clock that keeps running while the machine sleeps.
     package init(system: WallTime, at steady: MonotonicTime, adoptionDelay: Duration = Calendar.adoptionDelay) {
         self.adoptionDelay = adoptionDelay
         offset = Self.offset(of: system, at: steady)

@@ -28,8 +28,7 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
-    /// Converts the generation of a dead-letter topic to a generation of its source topic. The dead letters come from
-    /// that generation of the source topic, or from an older one.
+    /// Returns the newest generation of the source topic whose messages can be in a dead-letter topic.
     ///
     /// - Parameter generation: the generation of the dead-letter topic.
     static func source(of generation: UInt32) -> UInt32 {

@@ -142,7 +142,8 @@ package struct FilterTree<Value> {
             return count
         }
 
-        /// Keeps the first `count` shared levels, and moves the rest of this node into a new child.
+        /// Splits this tree node in two. It keeps the first `count` elements of `sharedLevels`. The next level leads to
+        /// a new child, which takes over the remaining levels, the filters and the children.
         private mutating func branch(after count: Int) {
             let child = Node(sharedLevels: Array(sharedLevels[(count + 1)...]), filters: filters, children: children)
             self = Node(sharedLevels: Array(sharedLevels[..<count]), children: [sharedLevels[count]: child])

@@ -44,8 +44,9 @@ extension String {
         guard count != otherCount else { return self < other }
         let longer = count > otherCount ? utf8 : other.utf8
         let next = longer[longer.index(longer.startIndex, offsetBy: Swift.min(count, otherCount))]
-        // `next` is the byte of the longer text at the point where the shorter text ends. `<` can be wrong only if a
-        // combining mark starts there. Combining marks are U+0300 or higher, so their first byte is at least 0xCC.
+        // `next` is the first extra byte of the longer text, such as "c" for "ab" and "abc". The operator `<` can be
+        // wrong only if this byte starts a combining mark. Such marks are U+0300 or higher, so their first byte is at
+        // least 0xCC.
         guard next >= 0xCC else { return self < other }
         // `<` skips normalization if one text is a prefix of the other. After a NUL is appended to both, neither is a
         // prefix.

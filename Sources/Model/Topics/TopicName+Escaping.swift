@@ -15,8 +15,9 @@ extension TopicName {
         }
         let whole = Array(name.utf8)
         let text = Self.escape(whole, includingNonASCII: false)
-        // The last digit of an escape sequence can combine with an accent that follows it: `%2C` and a cedilla make
-        // `%2Ç`. Such a result is not in NFC, and would equal another name. So escape the accents too.
+        // Unicode normalization can merge an escape sequence with an accent that follows it. For example, `%2C` plus a
+        // combining cedilla becomes `%2Ç`, which could collide with another name. So if normalization would change
+        // `text`, escape the non-ASCII characters too.
         try self.init(text.isComposed ? text : Self.escape(whole, includingNonASCII: true))
     }
 

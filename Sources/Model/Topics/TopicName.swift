@@ -87,9 +87,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 }
 
 extension TopicName {
-    /// A position in the order of topic names. Its text need not be a valid name.
+    /// A search key for a sorted list of topic names. The key does not have to be a valid topic name.
     ///
-    /// The text is normalized once, so a search can compare it with many names byte by byte.
+    /// The key is Unicode-normalized once, so a search can compare it with many names byte by byte.
     package struct Position {
         fileprivate let composed: String
 
@@ -217,8 +217,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     /// Returns a simpler filter that matches at least the same names. It keeps the first `count` levels and replaces
     /// the rest with `#`. For example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
     ///
-    /// If more than `count` levels come before the first wildcard, it keeps all of those. The filter stays unchanged if
-    /// it has no wildcard, or if fewer than two levels are left to replace.
+    /// Levels before the first wildcard are always kept, so `a/b/c/+/e` becomes `a/b/c/#`. The filter stays unchanged
+    /// if it has no wildcard, or if `#` would replace fewer than two levels.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)

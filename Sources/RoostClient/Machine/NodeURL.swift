@@ -101,8 +101,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let scope = Scope(url.host)
             return scope == .anywhere || scope == Scope(host) ? url : nil
         }
-        // If the client is connected to a private address that belongs to no node, that address is probably a load
-        // balancer. Return no URLs, so that the client keeps using the load balancer.
+        // If the client connected through a private address that is not in the list of nodes, it is probably using a
+        // load balancer. Return no URLs, so that it does not bypass the load balancer.
         return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 

@@ -89,8 +89,8 @@ struct Outbox {
     /// Removes and returns the next request, if one may be sent now.
     mutating func dequeue() -> Request? {
         guard let request = queued.first, inFlight.count < Self.maxInFlight else { return nil }
-        // A request that has failed repeatedly must be the only one in flight. So if such a request is in flight, it is
-        // the first entry of `inFlight`, and there is no need to check other entries.
+        // A request that has failed repeatedly is sent alone, with no other request in flight. It is then the only
+        // entry in `inFlight`, so checking the first entry is enough.
         if let other = inFlight.first?.value,
             max(other.failedAttempts, request.failedAttempts) >= Self.isolateAfterAttempts
         {

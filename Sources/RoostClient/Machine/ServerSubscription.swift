@@ -17,7 +17,7 @@ struct ServerSubscription {
     var isRetryPending = false
     /// How many attempts to resume the subscription have failed on the current node.
     var resumeAttempts = 0
-    /// How many connections have dropped while a request for this subscription was in flight.
+    /// How many times the client has lost its connection while a request for this subscription was in flight.
     var failedAttempts = 0
     var isEnding = false
 }

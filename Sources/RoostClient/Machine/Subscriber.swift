@@ -135,8 +135,8 @@ struct Subscriber {
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // `known` holds the positions of the copies of this message that the client has seen. If the `since` cursor
-        // covers one of those positions, the application has already received the message through an earlier
+        // A message can be stored more than once. `known` holds the position of each copy seen so far. If a copy is at
+        // or before the `since` cursor, the application has already received the message through an earlier
         // subscription.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
@@ -192,8 +192,7 @@ extension Event {
         hasher.combine(user)
         hasher.combine(messageID)
         // Hash the content too, because a client may use the same id for different messages, for example if its ids
-        // come from a simple counter. Skip the content if the broker itself published the message, because its ids are
-        // unique.
+        // come from a simple counter. This is unnecessary for the broker's own messages, which have unique ids.
         if !source.isEmpty, !user.hasPrefix("$") {
             hasher.combine(name)
             hasher.combine(key)

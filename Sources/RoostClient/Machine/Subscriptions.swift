@@ -114,8 +114,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // A queued subscriber that has a cursor will start when the code below resumes its topic. So remove it from the
-        // queue, unless it is paused.
+        // Subscribers that have a cursor need not stay in the queue, because the call to `resume` below starts them.
+        // Paused subscribers do stay.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {

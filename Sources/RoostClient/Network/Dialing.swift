@@ -25,7 +25,8 @@ package func dial<Value: Sendable>(
     do {
         let tlsContext = try authorities.map(makeTLSContext)
         let loop = group.any()
-        // Connect from the event loop. Otherwise, the handshake could fail before the callback below is registered.
+        // Start the connection on the event loop's own thread. If we started it from another thread, the TLS handshake
+        // could fail before the code below has begun to wait for its result.
         return try await loop.flatSubmit {
             ClientBootstrap(group: loop)
                 .connectTimeout(connectTimeout)

@@ -65,8 +65,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as completely read. A node starts a new partition in a topic after each
-    /// restart. This offset also marks that node's older partitions in the topic as completely read.
+    /// A special offset that marks a partition as completely read. It also covers the topic's older partitions from the
+    /// same node. (A node starts a new partition after each restart.)
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.

@@ -17,9 +17,9 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // The node has no authentication configured, so it cannot verify the token. Accept the token's claims
-            // anyway, but only if anonymous clients are admins. In that case, forging a token gives an attacker no
-            // extra rights. This lets an existing Centrifugo application run unchanged.
+            // The node has no authentication configured, so it cannot verify the token. If the node gives the admin
+            // role to every client anyway, a forged token gains nothing. Only in that case, accept the unverified
+            // claims, so that an existing Centrifugo application runs unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }

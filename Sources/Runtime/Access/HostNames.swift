@@ -47,8 +47,8 @@ package struct HostNames: Sendable {
         }
         if host.hasPrefix("["), let end = host.firstIndex(of: "]") {
             let port = host[end...].dropFirst()
-            // Only a port may follow an IPv6 address in brackets. If anything else follows, keep the brackets, so that
-            // the result matches no known name.
+            // After `[IPv6 address]`, only `:port` is valid. If anything else follows, return the text with its
+            // brackets, so that it cannot match a known host name.
             guard port.isEmpty || port.hasPrefix(":") else { return String(host) }
             host = host[..<end].dropFirst()
         } else if let colon = host.firstIndex(of: ":"), colon == host.lastIndex(of: ":") {

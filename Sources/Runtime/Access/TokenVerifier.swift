@@ -101,8 +101,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // No key matches the token's key id (`kid`). Ignore the `kid` only if none of the keys for this algorithm
-            // has an id. Otherwise, refuse the token.
+            // No key matches the token's key id (`kid`). If any key for this algorithm has an id, refuse the token.
+            // Otherwise key ids are not in use here, so ignore the `kid`.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

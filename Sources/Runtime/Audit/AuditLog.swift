@@ -104,9 +104,8 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Restores lost audit entries. `early` holds copies of the first entries that this node wrote after creating
-    /// `$audit`. If the topic has since been deleted, this method writes them again. Otherwise, it drops the copies
-    /// after 10 minutes.
+    /// Writes the audit entries in `early` again if they were lost because the topic `$audit` was deleted (see
+    /// ``EarlyEntries``). If the topic still exists after 10 minutes, discards `early`.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

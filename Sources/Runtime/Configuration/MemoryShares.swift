@@ -21,8 +21,8 @@ package struct MemoryShares {
     private static let rowBytes = 800
     /// The bytes needed to remember one message id.
     private static let messageIDBytes = 256
-    /// The node allows one stored consumer per 20 KiB of memory. A consumer needs only a fraction of that, even if its
-    /// saved state reaches 4 KiB, the size that is always allowed.
+    /// The node allows one stored consumer per 20 KiB of memory. This leaves a wide margin, even if every consumer uses
+    /// the full 4 KiB of saved state that it is guaranteed.
     private static let bytesPerConsumer = 20 << 10
     /// Dividing ``groupBytes`` by this value gives the number of messages that one user's queue groups may track.
     private static let bytesPerGroupEntry = 1 << 10
@@ -55,8 +55,8 @@ package struct MemoryShares {
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
         topicCeiling = bytes / 3 / (Self.topicBytes + Self.topicBytesPerLoop * (loops - 1))
-        // Keep `topics` at or below 3/4 of `topicCeiling`, the hard limit. Users with few topics may exceed `topics` by
-        // 25%, and even then there must be room left for admins to create topics.
+        // `topics` is a soft limit, and `topicCeiling` is the hard limit. Users with few topics may exceed the soft
+        // limit by 25%. Cap it at 3/4 of the hard limit, so that admins can create topics even then.
         topics = min(ShardSettings().topics.limit, topicCeiling / 4 * 3)
         // Rows may use 1/8 of the memory. The limit `rows` is only 1/10, because users with few rows may exceed it by
         // 25% (1/10 × 1.25 = 1/8).
@@ -65,18 +65,19 @@ package struct MemoryShares {
         // The index may use 1/4 of the memory. It can grow 25% beyond `indexBytes`, so set `indexBytes` to 1/5 (1/5 ×
         // 1.25 = 1/4).
         indexBytes = bytes / 5
-        // Allow at least 4 MiB. The cluster does not purge the names of deleted topics until they take up about 4 MB.
-        // With a lower limit, they would never reach that size.
+        // Allow at least 4 MiB. The cluster purges the names of deleted topics only once they take up about 4 MB. With
+        // a lower limit, the purge would never start.
         deletedNameBytes = max(bytes / 32, 4 << 20)
         consumers = min(ShardSettings().consumers.limit, bytes / Self.bytesPerConsumer)
         consumerBytes = min(ShardSettings().consumers.bytes, bytes / 4)
-        // Allow at least 4 MiB, which is enough for one group's queue and the full windows of a few members.
+        // Allow at least 4 MiB. That is enough for one group's queue, plus the unacknowledged messages of a few
+        // members.
         groupBytes = min(ShardSettings().groups.memoryBytes, max(bytes / 8 / loops, 4 << 20))
         // Allow at least 16,384 messages, which is enough for 256 members with 64 unacknowledged messages each. If a
         // user's groups exceed `groupEntries`, their members get only 2 messages at a time.
         groupEntries = max(groupBytes / Self.bytesPerGroupEntry, 16_384)
-        // A user's share of this memory is one eighth. Allow at least 8 MiB in total, so that one share can hold the
-        // full history of a memory topic.
+        // Give the ring buffers at least 8 MiB. Each user's share is one eighth of `ringsBytes`, and that share must be
+        // large enough for the full history of one memory topic.
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
     }
 }

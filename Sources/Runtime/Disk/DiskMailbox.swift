@@ -29,11 +29,10 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         mutex.deallocate()
     }
 
-    /// Enqueues an element, and wakes the consumer if the element is urgent enough.
+    /// Enqueues an element, and wakes the receiving thread if the element is urgent enough.
     ///
-    /// An urgent element that is already in the queue does not prove that the consumer was woken: a caller of
-    /// ``enqueue(_:_:)`` may not have called ``wake()`` yet. So this method wakes the consumer for every urgent
-    /// element.
+    /// It does so even if another urgent element is already queued. That element may come from a caller of
+    /// ``enqueue(_:_:)`` that has not called ``wake()`` yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -71,10 +70,10 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         /// The element does not wake the consumer. It waits until the consumer wakes up for another reason: an urgent
         /// element or a deadline.
         case sometime
-        /// Wakes the consumer, unless the consumer has asked to be woken only for more urgent elements. See
+        /// Wakes the receiving thread, unless that thread is waiting only for more urgent elements. See
         /// ``drain(until:wakingAbove:)``.
         case soon
-        /// Wakes the receiving thread, unless that thread is waiting only for ``now`` elements.
+        /// Wakes the receiving thread, unless that thread has asked to be woken only for the highest urgency, ``now``.
         case sooner
         /// Always wakes the consumer.
         case now

@@ -42,8 +42,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
-    /// How long one iteration of the loop may spend answering reads. It may spend the same time again on ``SurveyRead``
-    /// requests, which ask where messages are on disk.
+    /// How long one iteration of the loop may spend answering reads. ``SurveyRead`` requests, which ask where messages
+    /// are on disk, have a separate time limit of the same length.
     private static let readTimeLimit = Duration.milliseconds(2)
 
     init(
@@ -263,7 +263,7 @@ struct LogLoop: ~Copyable {
         compactAt = .zero
     }
 
-    /// Ends a stall, in which the log cannot write, and notifies the observer. Does nothing until all pending records
+    /// Clears `isStalled` and tells the observer that the log can write again. Does nothing until all pending records
     /// are written and the disk has free space.
     private mutating func reportRecovery() {
         guard isStalled, pending.isEmpty, !log.isShortOfSpace else { return }
@@ -371,8 +371,8 @@ struct LogLoop: ~Copyable {
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
         case .page(.failure(let error), _, let reply): reply(.failure(error))
         case .scan(.success(let buffer), let scan, let reply):
-            // Requeue the scan instead of answering it now. Records that arrived during the disk read are then written
-            // first, and the scan can include them.
+            // New records may have arrived during the disk read. Put the scan back in the queue, so that these records
+            // are written first and the scan can include them.
             reads.resume(.journal(scan, reply, buffer))
         case .scan(.failure(let error), _, let reply): reply(.failure(error))
         case .scrub(let result): completeScrub(result)

@@ -227,7 +227,8 @@ package final class LogThread: Sendable {
     }
 }
 
-/// A command for the log thread. The large cases are `indirect`, so that appends stay small.
+/// A command for the log thread. An enum is as large as its largest case, so the large cases are `indirect`. This keeps
+/// `.append` commands small.
 enum LogCommand: Sendable {
     case append([Sequenced])
     indirect case skip(AbsentRange)

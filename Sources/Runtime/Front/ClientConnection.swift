@@ -52,8 +52,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var isConsole = false
     /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
-    /// Makes the connection count towards the connection limits. Nil if the permit is stored in the connection's
-    /// ``BareSocket`` instead.
+    /// While this permit is held, the connection counts towards the connection limits. Nil if the connection's
+    /// ``BareSocket`` holds the permit instead.
     private var permit: ConnectionPermit?
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
@@ -110,7 +110,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         enqueue(WireBytes(buffer), frames: 0)
     }
 
-    /// Enough room for the upgrade response and a usual welcome message, which are sent together.
+    /// The size of the first output buffer. It fits the upgrade response and a typical welcome message, which are sent
+    /// together.
     private static let firstBufferBytes = 512
 
     /// Sends the output that was held back while the broker handled the connection's initial requests. Call this method
@@ -145,8 +146,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Replaces each postponed request with the result of `transform`.
     func replacePostponedRequests(_ transform: (Request) -> Request) {}
 
-    /// A request that only counts against the rate limit. Whenever an additional session (``BranchID``) makes a
-    /// request, the main session submits `rateLimitCharge`. So the main session's limit covers the whole connection.
+    /// A dummy request whose only purpose is to count against the rate limit. The main session submits it once for each
+    /// request of an additional session (``BranchID``). So the main session's limit covers the whole connection.
     static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -201,9 +202,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         _ = outbound.drain()
         backlog = nil
         if !hasPostponedWork, disconnectIfLoopHasTime() { return }
-        // The socket is closed, but the session still has work to do. Keep counting the session towards the connection
-        // limit of the client's address. If the client is behind a proxy, closing the socket removed it from that
-        // count, so add it back.
+        // The socket is closed, but the session still has work to do, so it must still count towards the per-address
+        // connection limit. A client behind a proxy stopped being counted when its socket closed, so count it again.
         permit = permit?.countingTowards(address)
         finishPostponedWork()
     }

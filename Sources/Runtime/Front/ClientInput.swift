@@ -70,8 +70,8 @@ package struct ClientInput<Request> {
     /// Bytes of replies written while the connection was congested.
     private var unreadReplyBytes = 0
     private var pauses: Pauses = []
-    /// Whether the connection is still decoding the data that it has just read from the socket. If so, some input may
-    /// be undecoded even though `bytes` is empty.
+    /// Whether the connection is still decoding the data that it has just read from the socket. That data is not stored
+    /// in `bytes`, so input can be pending even if `bytes` is empty.
     private var isInRead = false
     /// Whether the connection is in the queue of the ``InputScheduler``, or is taking its turn.
     private var isScheduled = false
@@ -104,7 +104,8 @@ package struct ClientInput<Request> {
         endPause(for: .unreadReplies)
     }
 
-    /// Whether the node may read from the socket. Every kind of pause stops the reading, except the kind named `rest`.
+    /// Whether the node may read from the socket. A `.rest` pause stops only the decoding. Every other pause stops the
+    /// reading.
     package var mayRead: Bool { pauses.subtracting(.rest).isEmpty }
 
     package func mayDecode(on connection: Connection) -> Bool {

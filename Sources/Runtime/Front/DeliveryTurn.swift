@@ -17,8 +17,8 @@ struct DeliveryTurn {
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a group of records. The loop may deliver without a break for only a limited time. If
-    /// its previous delivery ended more than ``pause`` ago, that counts as a break, and the time starts again.
+    /// Call this before delivering a group of records. The loop must take a break after delivering for `length`. If the
+    /// previous delivery ended more than ``pause`` ago, the loop has just had a break, so the measurement restarts.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }

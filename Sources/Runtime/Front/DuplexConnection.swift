@@ -49,7 +49,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
     private var pendingLogin: PendingLogin?
-    /// Whether the protocol adapter has work (``DialectStep/yield``) that waits until the client has read its replies.
+    /// Whether the protocol adapter's remaining work (``DialectStep/yield``) is paused until the client reads the
+    /// queued replies.
     private var isDialectWaitingForRoom = false
     /// How long the node pauses decoding a client's input after many messages that give the broker no work, such as
     /// pings (``NoOpMessages``).
@@ -63,8 +64,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         super.init(dialect: dialect, form: form, loop: loop, opening: opening)
     }
 
-    /// Ends the session, unless the client's last requests must wait. In that case, ``runTurn()`` calls this method
-    /// again after they have run.
+    /// Ends the session, unless some of the client's requests are still postponed. In that case, ``runTurn()`` calls
+    /// this method again after those requests have run.
     override func disconnected() {
         dueTimer?.cancel()
         if !loop.isStopping { submitFinalRequests() }
@@ -74,7 +75,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         branches = nil
     }
 
-    /// Submits the requests that the protocol adapter still holds after the socket has closed.
+    /// Called after the socket has closed. Submits any requests left in the protocol adapter.
     private func submitFinalRequests() {
         guard let connection, stage != .closed else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
@@ -102,8 +103,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         defer { loop.checkMemory(afterReadingFrom: self, holding: input.heldBytes + decoderBytes) }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
-            // Stop reading, because earlier input is still waiting. Reading was left on until now because often no more
-            // input arrives. In that case we save two system calls: one to stop reading and one to resume.
+            // More input has arrived while earlier input is still waiting, so stop reading from the socket. We do not
+            // stop any sooner, because stopping and resuming costs two system calls, and often no more input arrives.
             return setReading(false)
         }
         var rest = bytes
@@ -155,11 +156,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if stage == .closing || (stage == .open && mayRead) { setReading(true) } else { scheduleTurn() }
     }
 
-    /// Ends the session now, and returns true. Returns false if the client's last requests must wait, or if the event
-    /// loop has used up its time for processing input.
+    /// Tries to end the session now, and returns whether it did. This fails if the client still has postponed requests,
+    /// or if the event loop has used up its time for processing input.
     ///
-    /// Ending a session removes all its subscriptions. Without the time check, many sockets that close at once could
-    /// stall the loop.
+    /// The time limit matters because ending a session removes all its subscriptions. If many sockets closed at once,
+    /// that work could stall the loop.
     override func disconnectIfLoopHasTime() -> Bool {
         guard !loop.isStopping else { return super.disconnectIfLoopHasTime() }
         repeat {
@@ -194,8 +195,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         requests.append((connection, request))
     }
 
-    /// Call this as soon as a command is decoded. Otherwise the client could reconnect while the command is still
-    /// queued, and the node would publish the will that the client asked to discard.
+    /// Discards the client's will message if `command` asks for that. Call this as soon as the command is decoded.
+    /// Otherwise the client could reconnect while the command is still queued, and the node would publish the will.
     func discardWillIfAsked(by command: Command, of connection: ConnectionID) {
         if case .consumer(.close(_, keepsWill: false)) = command { loop.discardWill(of: connection) }
     }
@@ -231,8 +232,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if noOps.isTurnOver { rest(for: Self.restTime) }
     }
 
-    /// Submits all postponed requests at once, followed by `requests`. Call this only before closing the connection: a
-    /// request is refused if it depends on a record that the event loop has not delivered yet.
+    /// Submits all postponed requests at once, followed by `requests`. A request that would normally wait for an
+    /// undelivered record is refused instead. So call this only when the connection is about to close.
     private func submitAll(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         while input.hasQueuedRequests { runNextPostponed(mayPostpone: false) }
         submit(&requests)
@@ -288,9 +289,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
                 self.arrival = arrival
                 input.requeue(remaining.map(Postponed.request))
-                // If none of the requests could run, pause before trying again. But retry without a pause if this loop
-                // has undelivered records. The requests may be waiting for those records, and every retry makes the
-                // loop deliver some.
+                // If none of the requests could run, pause before trying again. Skip the pause if this loop still has
+                // records to deliver. The requests may be waiting for those records, and each retry delivers more of
+                // them.
                 if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
             }
         } else {
@@ -299,12 +300,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
 
-    /// Drops the requests that would open a durable consumer for a client whose socket has closed. The client may have
-    /// reconnected already, and such a request would take the consumer away from its new connection.
+    /// Drops the requests to open a durable consumer, for a client whose socket has closed. The client may have
+    /// reconnected already, and such a request would take the consumer away from the new connection.
     ///
-    /// Drops nothing if the protocol adapter has buffered input, because that input may be waiting for the consumer.
-    /// Input that has not reached the adapter yet is no reason to open the consumer. MQTT can publish the messages in
-    /// such input without a consumer, through ``Dialect/finalRequests()``.
+    /// Drops nothing if the protocol adapter has buffered input, which may be waiting for the consumer to open. Input
+    /// that has not reached the adapter yet needs no consumer: MQTT publishes its messages through
+    /// ``Dialect/finalRequests()``.
     private func droppingConsumerOpenings(
         from requests: [(connection: ConnectionID, request: Request)]
     ) -> [(connection: ConnectionID, request: Request)] {
@@ -512,8 +513,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // MQTT packets that were waiting for this reply have now become requests. There can be many of them, so
-            // they need not all run at once.
+            // `requests` now holds the MQTT packets that were waiting for this reply. There can be many, so allow the
+            // event loop to postpone some of them.
             submit(&requests, mayPostpone: true)
         }
         if case .refused(let refusal) = reply, dialect.needsReconnect(after: refusal, of: reference) {

@@ -63,15 +63,15 @@ extension FrontLoop {
     private func notify(_ notice: Notice, _ connection: ConnectionID) {
         switch notice {
         case .presence, .presenceCount:
-            // It is safe to postpone the notice for a branch (an additional session on a connection). Only GraphQL uses
-            // branches to watch presence, and it ends the branch when the client unsubscribes. So the notice cannot
-            // arrive after the unsubscribe.
+            // A postponed notice must not reach a client that has since unsubscribed. This cannot happen on a branch
+            // (an additional session on a connection). Only GraphQL watches presence through branches, and there,
+            // unsubscribing ends the branch.
             if case .branch = sessions.owner(of: connection) {
                 return presence.postpone(notice, for: connection, on: self)
             }
         case .subscriptionEnded:
-            // Drop the postponed presence notices now. The session ends only when `subscriptionEnded` is written, and
-            // for a congested client that can be much later.
+            // Drop the postponed presence notices now, without waiting for the session to end. The session ends only
+            // when `subscriptionEnded` is written to the client, which can be much later if the client is congested.
             if case .branch = sessions.owner(of: connection) { presence.dropNotices(for: connection) }
         default: break
         }

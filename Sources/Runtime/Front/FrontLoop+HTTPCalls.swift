@@ -28,8 +28,8 @@ extension FrontLoop {
     ) -> ConnectionID {
         let call = HTTPCall([command], as: principal, from: address, each: each) { _ in ended() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        // Mark the session as congested. The broker then sends further replies one at a time, when `requestNextReply`
-        // is called.
+        // Pretend that the connection is congested, so that the broker holds back all replies after the first. Each
+        // call to `requestNextReply` then releases one.
         congested(connection)
         submit(call.requests, of: connection)
         return connection

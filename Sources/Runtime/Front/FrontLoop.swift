@@ -38,7 +38,8 @@ package final class FrontLoop {
     /// Swift's exclusivity checks are off because every delivery accesses this property. That is safe: accesses never
     /// overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
-    /// Swift's exclusivity checks are off. The queue calls no other code, so accesses never overlap.
+    /// Swift's exclusivity checks are off for this property. That is safe: `FlushQueue` never calls back into other
+    /// code, so two accesses cannot overlap.
     @exclusivity(unchecked) var flushQueue = FlushQueue()
     let directSender: DirectSender
     let sessionlessChannels = SessionlessChannels()
@@ -219,8 +220,9 @@ package final class FrontLoop {
     /// Lets a new session reuse the index of a closed one.
     func freeIndex(of connection: ConnectionID) { sessions.freeIndex(of: connection) }
 
-    /// Submits all requests immediately. A request is refused if it depends on a record that the loop has not delivered
-    /// yet. So use this method only for requests that depend on no record, or whose connection is closing.
+    /// Submits all requests immediately. If a request would have to wait for the loop to deliver a record, it is
+    /// refused instead of postponed. So use this method only if the requests never wait, or if their connection is
+    /// closing.
     ///
     /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
@@ -308,9 +310,9 @@ package final class FrontLoop {
     private func deliver() -> Bool {
         polling.stop()
         var now = settings.clock()
-        // If the loop is in the middle of an effect, new effects run only after this call returns, so the time limit
-        // below would not cover them. In that case, limit the work by calling `deliverStep` just once. Skip even that
-        // call if the loop is already behind with its deliveries.
+        // This method can be called while the loop is executing an effect. The effects of a delivery then run only
+        // after this method returns, where the time limit below cannot measure them. So deliver just one step, or
+        // nothing if the loop is already behind.
         guard !isExecuting else {
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
@@ -328,7 +330,8 @@ package final class FrontLoop {
             }
         } while shard.hasBacklog && !shard.isDeliveryHeld && now.monotonic <= end
         isDelivering = false
-        // `runWaitingInput` may have started a new turn with a later deadline. So also check `end`, the original one.
+        // Check whether the time for delivering is used up. Asking `turn` is not enough, because `runWaitingInput` may
+        // have restarted it with a later deadline. `end` is the original deadline.
         let isOver = turn.end(at: now.monotonic) || now.monotonic > end
         if isOver || isBehind || !waitingInputs.isEmpty { scheduleDelivery(afterPause: isOver) }
         return hadRecords
@@ -338,8 +341,8 @@ package final class FrontLoop {
     private func runWaitingInput() -> Bool {
         guard let input = waitingInputs.removeNext(deliveredThrough: shard.deliveredThrough) else { return false }
         input()
-        // Hold back later records until the input has run. The input can itself start a delivery, which must not
-        // include those records.
+        // Release later records only now, after the input has run. The input can itself start a delivery, which must
+        // not include those records.
         shard.holdRecords(after: waitingInputs.nextSequence)
         return true
     }
@@ -471,7 +474,8 @@ package final class FrontLoop {
             while !effects.isEmpty {
                 var batch: [ShardEffect] = []
                 swap(&batch, &effects)
-                // Reading an effect would copy it. So move it out, and leave one without a payload in its place.
+                // Move each effect out of the array to avoid copying it. `.confirmSending` is only a cheap placeholder
+                // for the emptied element, and is not executed.
                 for index in batch.indices { execute(exchange(&batch[index], with: .confirmSending)) }
                 guard effects.isEmpty else { continue }
                 batch.removeAllForReuse()
@@ -577,7 +581,8 @@ package final class FrontLoop {
 
     // MARK: Shutdown
 
-    /// Ends the node's drain: accepts clients again and resumes the queue groups. See ``LoopDrain``.
+    /// Accepts clients again and resumes the queue groups, after the node has tried to stop or to leave the cluster.
+    /// See *node drain* in ``LoopDrain``.
     func reopen() {
         drain.endNodeDrain()
         shard.resumeGroups(at: settings.clock(), into: &effects)

@@ -13,8 +13,7 @@ package final class FrontPort: MailboxReader {
     private let loop: NIOLoopBoundBox<FrontLoop?>
     /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// How far the records that were published on this node have been replicated, as a local sequence number. A
-    /// majority of the replicas have these records on disk up to this number.
+    /// The local sequence number up to which this node's own records are on disk on a majority of the replicas.
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
     let payloads = PayloadBudget()
@@ -87,8 +86,8 @@ package final class FrontPort: MailboxReader {
         if storage.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Tells the loop how far replication has come for the records that were published on this node. A majority of the
-    /// replicas has stored all of these records up to the local sequence number `sequence`.
+    /// Tells the loop that a majority of the replicas has stored this node's own records, up to the local sequence
+    /// number `sequence`.
     package func replicated(through sequence: UInt64) {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
@@ -254,8 +253,8 @@ package final class FrontPort: MailboxReader {
     /// Whether the loop has webhooks to send right now.
     func isSendingWebhooks() async -> Bool { await ask { $0.webhooks?.isBusy == true } ?? false }
 
-    /// Undoes the node's drain (moving all clients to other nodes). The loop accepts clients again and resumes its
-    /// queue groups. If an operator has also started a drain, that drain continues.
+    /// Makes the loop accept clients again and resume its queue groups, after the node has tried to stop or to leave
+    /// the cluster. Does not end a drain that an operator has started (see ``LoopDrain``).
     package func reopen() { run { $0.reopen() } }
 
     /// Returns a refusal if the principal may not perform the action.

@@ -25,8 +25,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var framing: RequestFraming
     private var context: ChannelHandlerContext?
     private var stream: HTTPStream?
-    /// Keeps a closed connection counted against the connection limits until its request handlers finish. Nil if no
-    /// handlers were started.
+    /// Makes the connection count towards the connection limits until its request handlers finish, even if the socket
+    /// closes earlier. Nil if no handlers were started.
     private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
     /// Received bytes that have not been passed on yet. They are an incomplete request head, an upgrade request and all
@@ -158,8 +158,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             // never happens if every read ends in the middle of a request head.
             held.discardReadBytes()
             held.writeBuffer(&bytes)
-            // Check the memory now, because the check may close the connection to free its input. Once the HTTP
-            // handlers have the input, closing would no longer free it immediately.
+            // If the node is short of memory, `checkMemory` may close the connection to free the buffered input. Call
+            // it before the HTTP handlers get the input. After that, closing would not free the memory at once.
             let unfinished = framing.isInsideRequest ? heldBytes : 0
             front.confined?.checkMemory(
                 afterReadingFrom: context.channel, holding: max(unfinished, held.readableBytes), unfinished: unfinished)
@@ -214,8 +214,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 mustSendContinue = false
                 ready += count
             case .trailers(let count):
-                // Drop the trailers, which no endpoint uses. A trailer such as `Connection: close` would make the HTTP
-                // decoder reject the next request.
+                // Drop the trailers (the headers after a chunked body). No endpoint uses them, and a trailer such as
+                // `Connection: close` would make the HTTP decoder reject the next request.
                 guard passEarlierRequests(&ready) else { return }
                 held.moveReaderIndex(forwardBy: count)
             case .head(let head, let count):

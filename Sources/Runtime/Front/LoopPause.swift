@@ -8,8 +8,8 @@ import NIOCore
 /// would run while another paused, and the sockets would not be polled.
 final class LoopPause {
     private let eventLoop: any EventLoop
-    /// The jobs that continue after the pause. The list cannot grow without limit: each connection adds at most one
-    /// job, and so does each of the loop's own tasks.
+    /// The jobs that continue after the pause. The list is bounded: it has at most one job per connection, and one per
+    /// internal task of the event loop.
     private var waiting: [() -> Void] = []
 
     init(on eventLoop: any EventLoop) {
@@ -20,9 +20,9 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // The loop needs the pause to poll its sockets. But the current task may still schedule a flush of the loop's
-        // output, and flushing could take as long as the whole pause. The two nested `execute` calls make the pause
-        // start after that flush.
+        // The pause gives the event loop time to poll its sockets. The current task may still schedule a flush of the
+        // loop's output, which could use up the whole pause. The two nested `execute` calls delay the start of the
+        // pause until after that flush.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

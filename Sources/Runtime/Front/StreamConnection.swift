@@ -36,8 +36,8 @@ final class StreamConnection: ClientConnection {
     }
 
     override func open(on transport: Transport) {
-        // Make TCP close the connection if the client does not acknowledge sent bytes in time. The client of a stream
-        // sends no data, so the node needs this timeout to notice that the client is gone.
+        // Make the kernel close the connection if TCP acknowledgements do not arrive in time. The client of an event
+        // stream never sends data, so the node needs this timeout to notice that the client is gone.
         let timeout = CInt(clamping: loop.settings.timeouts.pong.milliseconds)
         transport.setOption(CInt(TCP_USER_TIMEOUT), at: CInt(IPPROTO_TCP), to: timeout)
         super.open(on: transport)

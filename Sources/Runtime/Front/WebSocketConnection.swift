@@ -53,8 +53,8 @@ final class WebSocketConnection: DuplexConnection {
 
     /// Decodes frames and processes their messages. Stops after `bytesAtOnce` bytes or `eventsAtOnce` messages.
     override func decode(_ bytes: UnsafeRawBufferPointer) -> Int {
-        // Treat buffered input as a sign that the client is alive. The client may already have answered a ping, and its
-        // pong may be further back in the buffer.
+        // Any input counts as a sign that the client is alive. The client may already have answered a ping, with its
+        // pong still waiting behind other buffered input.
         unansweredPings = 0
         var events = loop.scratch.events.borrow()
         defer { loop.scratch.events.recycle(&events) }
@@ -78,7 +78,8 @@ final class WebSocketConnection: DuplexConnection {
         }
     }
 
-    /// Closes the connection once the messages before the violation have been processed.
+    /// Closes the connection because the client has violated the WebSocket protocol. The client's earlier messages are
+    /// processed first.
     private func close(after violation: ProtocolViolation) {
         let explanation = reason(for: violation)
         var requests: [(connection: ConnectionID, request: Request)] = []
@@ -288,8 +289,8 @@ final class WebSocketConnection: DuplexConnection {
         writeClose(code, reason)
         guard stage == .open else { return }
         stage = .closing
-        // Do not close at once: a TCP reset could destroy the close frame. Wait until the peer closes or the timeout
-        // expires.
+        // Keep the socket open until the client closes it or the timeout expires. Closing it now could cause a TCP
+        // reset, and the client might then never read the close frame.
         setReading(true)
         closeLater()
     }

@@ -63,8 +63,8 @@ final class LoginService: Sendable {
     func token(
         name: String, password: String, from address: NetworkAddress?, isAbandoned: @escaping @Sendable () -> Bool
     ) async throws(Failure) -> (token: String, expiry: WallTime) {
-        // Refuse an invalid name early, because no user can have it. Otherwise, the login throttle would store names of
-        // any length.
+        // No user can have an invalid name, so refuse such a name at once. This keeps arbitrarily long names out of the
+        // login throttle's memory.
         guard UserFile.isValid(name: name) else { throw Self.wrong }
         let outcome: Result<UserFile.User, Failure> = await withCheckedContinuation { continuation in
             enqueue(

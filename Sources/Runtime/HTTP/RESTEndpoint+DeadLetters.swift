@@ -11,8 +11,9 @@ extension RESTEndpoint {
     /// How many dead letters are republished and synced to disk in one batch. The value stays well below the limit on
     /// pending requests per session.
     private static let batchSize = 50
-    /// The user name in a retried message. With the caller's name, any publisher could let its own message fail, and
-    /// have it delivered in the name of the admin who retries it.
+    /// The user name under which a dead letter is published again. It must not be the name of the admin who asks for
+    /// the retry. Otherwise a publisher could impersonate the admin, by making a message fail and waiting for the
+    /// retry.
     private static let retryPublisher = "$retry"
 
     func retryDeadLetters(_ request: Request, _ context: RoostContext) async throws -> Response {

@@ -79,8 +79,8 @@ extension RESTEndpoint {
         }
     }
 
-    /// Returns a refusal if `creator` may not run the schedule. First removes from `creator` any roles and groups that
-    /// the users file has since taken away. The node also removes them each time it runs the schedule.
+    /// Returns a refusal if `creator` may not run the schedule. Like a real run of the schedule, the check ignores any
+    /// roles and groups that the creator no longer has in the users file.
     private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
         await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
     }
@@ -112,8 +112,9 @@ extension RESTEndpoint {
         if isAdmin { return services.schedules() }
         var visible: [Schedule] = []
         for schedule in services.schedules() where schedule.creator.user == principal.user {
-            // While authentication is off, every client is an anonymous admin. The schedules from that time must not
-            // belong to the anonymous clients of a node that checks tokens.
+            // A schedule created while authentication was off has a creator with the admin role but no user name.
+            // Anonymous clients have no name either, so they would pass as its creator once authentication is on. Hide
+            // it from them.
             if principal.isAnonymous, schedule.creator.roles.contains(AccessPolicy.admin) { continue }
             // A token can be limited to certain topics. In that case, hide a schedule if the token does not permit its
             // action.

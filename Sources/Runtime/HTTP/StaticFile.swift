@@ -32,7 +32,7 @@ package struct StaticFile: Sendable {
     package static func allowsGzip(acceptEncoding value: String) -> Bool {
         var allowsOthers = false
         for item in items(of: value) {
-            // Setting this bit makes a letter lowercase. It does not change digits, `*`, `.`, `;` or `=`.
+            // Convert letters to lowercase by setting bit 0x20. Digits, `*`, `.`, `;` and `=` already have that bit.
             let parts = item.map { $0 | 0x20 }.split(separator: UInt8(ascii: ";"))
             guard let name = parts.first else { continue }
             let isAllowed = !parts.dropFirst().contains { weight in

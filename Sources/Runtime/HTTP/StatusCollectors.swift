@@ -44,7 +44,8 @@ actor SharedCollector<Value: Sendable> {
 
     init(_ collect: @escaping @Sendable () async -> Value) { self.collect = collect }
 
-    /// Returns a fresh value. The computation of the value starts after this call is made.
+    /// Returns a fresh value. If a computation is already running, the call waits for the result of the next
+    /// computation.
     func next() async -> Value {
         await withCheckedContinuation { (continuation: CheckedContinuation<Value, Never>) in
             waiting.append(continuation)

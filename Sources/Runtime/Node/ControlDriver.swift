@@ -112,8 +112,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// The control plane and the state that goes with it. If this were a struct, reading one property could copy all of
-    /// it, including the control plane.
+    /// The control plane and its related state. This is a class, because Swift may copy a whole struct just to read one
+    /// of its properties.
     private final class Core {
         var plane: ControlPlane
         let ledger: PeerLedger
@@ -342,8 +342,8 @@ package final class ControlDriver: Sendable {
     private func drain(_ core: Core) {
         guard core.host != nil else { return }
         let now = core.clock().monotonic
-        // Process the inbox twice. If the first pass handles a frame from a peer, the frame's records may be added to
-        // the inbox. The second pass picks them up without another wakeup.
+        // Process the inbox twice, because the first pass can refill it: handling a peer's frame may queue the frame's
+        // records there. The second pass picks them up without another wakeup.
         for isFirstPass in [true, false] {
             let inputs = inbox.withLock { inbox in
                 inbox.isWakeRequested = isFirstPass
@@ -362,10 +362,10 @@ package final class ControlDriver: Sendable {
         updateHasLanes(core)
     }
 
-    /// Sets the inbox's `hasLanes` flag if this node has a replication connection to any peer, and clears the flag
-    /// otherwise. While the flag is set, new records in the inbox wake this driver at once.
+    /// Updates the inbox's `hasLanes` flag, which says whether this node has a replication connection to any peer.
+    /// While the flag is set, new records in the inbox wake this driver at once.
     ///
-    /// Also wakes the loop if there is a connection and inputs are still waiting.
+    /// If the flag is now set and the inbox already holds inputs, this method wakes the driver.
     private func updateHasLanes(_ core: Core) {
         let hasLanes = core.plane.hasLanes()
         let isLate = inbox.withLock { inbox in

@@ -80,10 +80,11 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Passes a message to the local event loop with the index `loop`. A peer's instruction goes to every loop.
+    /// Passes a message to the local event loop with the index `loop`. The exception is an `.instruction` from a peer,
+    /// which goes to every loop.
     ///
-    /// `peer` is the node that sent the message. Nil means that the loop sent the message itself, and is getting it
-    /// back because it could not be delivered.
+    /// `peer` is the node that sent the message. It is nil when an undeliverable message is being returned to the loop
+    /// that sent it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)

@@ -178,8 +178,9 @@ package final class Engine: Sendable {
             }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
-            // If joining is slow, start the scheduler now. The peers already expect this node to run some of the
-            // schedules, and a scheduled message is skipped if it is more than `misfireWindow` late.
+            // If joining the cluster takes long, start the scheduler without waiting for the join to finish. The peers
+            // already expect this node to run some of the schedules. If it runs them more than `misfireWindow` late,
+            // their messages are skipped.
             if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
             try await Task.sleep(for: .milliseconds(10))
         }

@@ -35,10 +35,10 @@ final class LogMonitor: LogObserver {
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
             // Wake the control plane if a publisher is waiting for a `replicated` ack. If a publisher starts to wait
-            // later, the publisher's event loop wakes the control plane instead.
+            // later, its event loop wakes the control plane.
             //
-            // Do not test `isAwaited` here: it only says whether the original publish asked for an ack. A client can
-            // publish without asking for an ack, and then ask for one in a retry.
+            // `isAwaited` cannot replace `isReplicationAwaited`, because it reflects only the first attempt to publish.
+            // A client may ask for an ack only when it retries.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -4,7 +4,7 @@ import Broker
 package struct Metric: Sendable, Equatable {
     /// The metric's type. The raw value appears in the `# TYPE` line.
     package enum Kind: String, Sendable {
-        /// Only increases while the process runs. Its name ends in `_total`.
+        /// A value that never decreases, except when the process restarts. Its name ends in `_total`.
         case counter
         /// Can increase and decrease.
         case gauge

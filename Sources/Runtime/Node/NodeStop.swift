@@ -51,8 +51,8 @@ struct NodeStop {
         let window = nodes.isEmpty ? .zero : window
         await front.drain(within: window, nodes: nodes)
         await wait(atMost: window) { await front.clientCount() == 0 }
-        // Wait for acknowledgements even if this node has no clients left, because it may have delivered queue group
-        // messages to clients on other nodes.
+        // Wait until queue group members have acknowledged the messages that this node dispatched. Do this even if this
+        // node has no clients left, because the members may be connected to other nodes.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // The wait needs a time limit, because some clients ignore the close frame.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit

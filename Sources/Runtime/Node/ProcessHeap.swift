@@ -15,7 +15,7 @@ package enum ProcessHeap {
     /// Makes the allocator return free memory to the system soon, even while the node is idle. Call it once, when the
     /// node starts.
     package static func configure() {
-        // With huge pages, touching one byte can make 2 MiB resident.
+        // Huge pages waste memory: using a single byte can make the kernel allocate a whole 2 MiB page.
         roost_disable_huge_pages()
         // `arenas.dirty_decay_ms` applies only to arenas that jemalloc creates later, so also update each existing one.
         write(decayTime, to: "arenas.dirty_decay_ms")

@@ -144,8 +144,8 @@ package final class SharedLedger: Sendable {
         return reason ?? queues.unavailableReason
     }
 
-    /// Why the node refuses ordinary messages at present; nil if it accepts them. Unlike ``unavailableReason``, this
-    /// includes a lack of memory, which does not stop the node's own writes.
+    /// Why the node currently refuses ordinary messages; nil if it accepts them. The reason is either
+    /// ``unavailableReason`` or a lack of memory. A node that lacks memory can still write its internal records.
     var notAcceptingReason: String? {
         unavailableReason ?? read { $0.memoryPressure == .critical ? "this node has run out of memory" : nil }
     }

@@ -12,8 +12,8 @@ struct PusherEndpoint: Sendable {
 
     /// The API lists the users of a presence channel only if the channel has at most this many connections.
     ///
-    /// A presence channel normally accepts only half as many connections. But it can exceed its own limit when clients
-    /// join on several nodes at once, and the list should still work then.
+    /// The value is twice the channel's connection limit. The margin is needed because a channel can exceed that limit
+    /// when clients join on several nodes at once.
     private static let listedConnections = 2 * ShardSettings().presence.listedMembersOfUsers
 
     init(rest: RESTEndpoint) {

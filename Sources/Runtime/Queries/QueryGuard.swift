@@ -62,7 +62,7 @@ final class QueryGuard: @unchecked Sendable {
 
     func resetPassRows() { passRows = 0 }
 
-    /// How many more rows it takes to exceed a row limit. For example, this is 6 if the query may still return 5 rows.
+    /// The number of rows that the query may still return, plus 1. The extra row is the first to exceed a row limit.
     var rowsUntilLimit: Int {
         let left = limits.rows.map { $0 - Int(figures.rows) } ?? .max
         return min(left, passRowLimit - passRows, .max - 1) + 1

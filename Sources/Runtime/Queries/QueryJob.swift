@@ -209,9 +209,9 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return execution
     }
 
-    /// Asks the worker process for more rows, and waits for its answer. The worker pauses at the latest when the
-    /// current chunk of the result is full. Before asking, this method sends the client any rows that have waited long
-    /// enough.
+    /// Asks the worker process for more rows, and waits for its answer. The worker is asked for no more rows than fit
+    /// into the current chunk of the result. Before asking, this method sends the buffered rows to the client if they
+    /// are due.
     private func advance(_ execution: QueryExecution) throws(QueryStop) {
         guardian.yieldTurn()
         try guardian.check()
@@ -229,7 +229,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private var isIncremental: Bool { execution?.shape?.isIncremental ?? false }
 
-    /// A column name longer than this many bytes adds its extra bytes to the estimated size of each row.
+    /// A row's estimated size includes its column names, except for this many bytes of each name.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -350,8 +350,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             return
         }
         if let idle = task.query.limits.idle, now - lastMessageTime >= idle { throw .limit(.idle(idle)) }
-        // Keep at most one timer. When a timer fires, this code runs again and starts the next timer. So an extra timer
-        // would never go away, and every call of `resume()` would add one.
+        // Do not start a timer if one is already running. Each timer starts a new one when it fires, so extra timers
+        // would never go away. Without this check, every call of `resume()` would add one.
         guard !control.withLock({ exchange(&$0.hasCheckTimer, with: true) }) else { return }
         _ = service.timers.scheduleTask(in: service.settings.liveInterval.timeAmount) { [weak self] in
             self?.control.withLock { $0.hasCheckTimer = false }
@@ -368,8 +368,8 @@ extension ResultShape {
     /// The size of all column names as JSON.
     var nameBytes: Int { columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize } }
 
-    /// The approximate memory that the node needs for the shape, in bytes. The reserved names count twice, because the
-    /// protocol adapter may keep its own entry for each name.
+    /// The approximate memory that this description of the result's columns needs, in bytes. `reservedNames` counts
+    /// twice, because the protocol adapter may keep its own entry for each name.
     var memorySize: Int {
         nameBytes + columns.count * MemoryLayout<QueryColumn>.stride + 2 * reservedNames.memorySize
     }

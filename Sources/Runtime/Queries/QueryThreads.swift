@@ -46,18 +46,18 @@ final class QueryThreads: Sendable {
 
 /// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
-/// A query needs a *turn* (a time slice) to run. It can give up its turn only when its worker process sends a report,
-/// or when it has read another MiB of messages. That can take long, so a turn that has lasted for `timeout` goes to a
-/// waiting query anyway.
+/// A query needs a *turn* (a time slice) to run. It can pause only at two points: after a report from its worker
+/// process, and after each MiB of messages that it reads. If it does not pause within `timeout`, a waiting query takes
+/// over the turn, and both queries run side by side.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// How long a query can keep its turn while others wait. After that, a waiting query gets the turn, and both
-    /// queries run side by side.
+    /// If a running query has not given up its turn after this long, a waiting query starts anyway. The two then run
+    /// side by side.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
-        /// The queries that have a turn right now, and when each turn began.
+        /// The queries whose turn it is to run, and when each turn began.
         var turns: [ObjectIdentifier: MonotonicTime] = [:]
         var waiting: [Waiting] = []
         var count: UInt64 = 0

@@ -48,7 +48,7 @@ package struct WorkerReport {
         case failed(String)
     }
 
-    /// The messages that the query has read from one topic since it started.
+    /// How much the query has read from one topic so far.
     struct Reading {
         var messages: UInt64 = 0
         var bytes: UInt64 = 0
@@ -233,7 +233,8 @@ extension BatchRequest {
 extension ResultShape {
     /// SQLite's limit on the columns of a result.
     private static let columnLimit = 2_000
-    /// The maximum number of reserved names. It is enough for the field catalogs of all tables in a statement.
+    /// The maximum number of entries in `reservedNames`. It is enough for the known field names of all tables in a
+    /// statement.
     private static let reservedNameLimit = 1 << 18
     private static let roles: [QueryColumn.Role] = [.plain, .key, .message]
 

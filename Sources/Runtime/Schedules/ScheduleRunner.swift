@@ -70,8 +70,9 @@ final class ScheduleRunner: Sendable {
         }
     }
 
-    /// Returns a copy of `firing` without the roles and groups that the schedule's creator has since lost in the users
-    /// file. Admins, and users who are not in the file, keep all their rights.
+    /// Returns a copy of `firing` with the creator's rights brought up to date. A schedule stores its creator's roles
+    /// and groups, and this method removes any that the users file no longer grants. Admins, and users who are not in
+    /// the file, keep all their rights.
     private func withCurrentRights(_ firing: Scheduler.Firing) -> Scheduler.Firing {
         let stored = firing.schedule
         let schedule = Schedule(

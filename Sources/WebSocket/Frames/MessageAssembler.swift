@@ -150,7 +150,8 @@ package struct MessageAssembler: ~Copyable {
         _ header: FrameHeader, _ bytes: UnsafeRawBufferPointer, into events: inout [MessageEvent]
     ) throws(ProtocolViolation) {
         var isASCII = true
-        // `Array(unsafeUninitializedCapacity:)` would be slower: it looks up the class of the storage at run time.
+        // Start with an empty array and append to it. This is faster than `Array(unsafeUninitializedCapacity:)`, which
+        // looks up the array's storage class at run time.
         var payload: [UInt8] = []
         if let source = bytes.baseAddress, !bytes.isEmpty {
             payload.append(addingCapacity: bytes.count) { span in

@@ -71,7 +71,8 @@ package final class RequestHead: Equatable, Sendable {
     /// Unicode combining marks, which Swift takes quadratic time to compare.
     private func checkEscapes() throws(HeadError) {
         var (run, limit) = (0, Self.pathNonASCIILimit)
-        // A URL this short cannot exceed the limit, because each non-ASCII byte takes three characters (`%XX`).
+        // Skip short URLs. Each non-ASCII byte takes three characters (`%XX`), so a URL needs more than `3 * limit`
+        // characters to exceed the limit.
         guard target.utf8.count > 3 * limit else { return }
         var rest = Array(target.utf8)[...]
         while let byte = rest.popFirst() {

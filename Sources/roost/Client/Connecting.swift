@@ -96,7 +96,7 @@ private func watch(
 }
 
 extension Disconnection {
-    /// Whether the connection that ended was to the address `other`.
+    /// Whether the client was connected to the address `other`.
     fileprivate func isOf(_ other: ServerAddress) -> Bool {
         (try? NodeURL(other.description)).map { "\($0)" == address } ?? false
     }

@@ -41,8 +41,8 @@ struct ClusterChecks: Sendable {
         let members = (status["members"]?.elements() ?? []).filter { $0["state"]?.string != "left" }
         let found = members.map { member in
             let id = member["id"]?.string ?? ""
-            // If the user gave only one address, keep using it for the node that answered there. That node's advertised
-            // address may be unreachable from here.
+            // `isFirst` marks the node that supplied the member list. If the user gave only one address, keep using it
+            // for this node, because the node's advertised address may be unreachable from this machine.
             let isFirst = id == status["node"]?["id"]?.string
             return Node(
                 name: member["name"]?.string ?? "?", id: id, state: member["state"]?.string ?? "?",

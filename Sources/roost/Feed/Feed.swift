@@ -21,8 +21,8 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the number of the last change that the feed can skip. The feed already published the changes up
-    /// to this number when it compared the whole table with its topic.
+    /// For each table, the number of the last change that the feed can skip. The feed has compared the whole table with
+    /// the table's topic, and published the differences. That covered all changes up to this number.
     private var comparedThrough: [String: Int64] = [:]
     /// For each row, the sequence number up to which its changes are already published.
     ///

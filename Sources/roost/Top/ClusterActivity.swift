@@ -18,8 +18,8 @@ struct ClusterActivity: Sendable {
         var published: Double?
         var delivered: Double?
         var connections: Double?
-        /// How many records this node is behind in replication. Each of the other nodes reports a number, and this is
-        /// the highest.
+        /// This node's replication lag, in records. Every other node reports how far this node is behind it, and the
+        /// highest value is used.
         var lag: Double?
         /// CPU usage as a percentage of one core.
         var processor: Double?

@@ -18,7 +18,7 @@ struct ConsumerClaim {
     /// How long this node waits for a majority of the nodes to answer. After that, the claim fails.
     private static let timeout: Duration = .seconds(5)
 
-    /// The request to open the consumer; nil if the claim is for a cleanup.
+    /// The request to open the consumer. It is nil if this node wants to clean up the consumer instead of opening it.
     let request: DirectoryMessage.OpenRequest?
     let inquiry: ConsumerMessage.Inquiry
     private let startTime: MonotonicTime

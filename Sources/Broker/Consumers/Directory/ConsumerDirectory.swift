@@ -50,15 +50,15 @@ package struct ConsumerDirectory {
     /// instead. With a single budget, frequent saves could keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
-    /// The writes that open consumers are waiting for, collected since the last call of `drainWrites`. Once a write is
-    /// replicated, the consumer at the address `holder` must be notified.
+    /// The writes made since the last call of `drainWrites`, if a consumer is waiting for them. `holder` is the address
+    /// of that consumer. The consumer must be notified once the write is replicated.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
         let address: ConsumerAddress
         let isAdmin: Bool
-        /// The consumer's latest record. A consumer that has neither an expiry time nor a will does not need to be
-        /// stored. Its record therefore has the status `ended` from the start.
+        /// The consumer's latest record. If the consumer has neither an expiry time nor a will, nothing needs to
+        /// outlive its connection. Its record then has the status `ended` even while the client is connected.
         var record: ConsumerRecord
     }
 
@@ -122,8 +122,8 @@ package struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // `table.merge` may have written a row. The shard delivers such rows whenever one of the directory's timers
-        // fires, so start a short timer.
+        // `table.merge` may have written a row, which the shard must still deliver. Any timer of the directory triggers
+        // that delivery, so start a short timer.
         reviews.wakeSoon(&turn)
     }
 
@@ -132,14 +132,14 @@ package struct ConsumerDirectory {
 
     // MARK: Rights
 
-    /// Stores a connection's new rights in its consumer's record. A client needs the stored rights to open the consumer
-    /// later.
+    /// Stores a connection's new rights in its consumer's record. To open the consumer later, a client must have at
+    /// least these rights.
     ///
     /// Does nothing in two cases:
     ///
     /// - The connection has lost a right. The consumer's subscriptions may still need that right.
-    /// - The consumer is a substitute for clients with fewer rights (see ``ConsumerRights/separateKey(for:)``). Storing
-    ///   more rights would lock these clients out.
+    /// - The consumer was created for clients that lack the rights to open the original consumer (see
+    ///   ``ConsumerRights/separateKey(for:)``). Storing more rights would lock them out of this consumer too.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -195,14 +195,14 @@ package struct ConsumerDirectory {
         startClaim(key, for: request, &turn)
     }
 
-    /// Opening a consumer writes a record. This method charges the record's size to the user's ``WriteBudget``. Returns
-    /// false if the user has written too much and must wait.
+    /// Charges the user's ``WriteBudget`` for the record that is written when a consumer opens. Returns false if the
+    /// user has written too much and must wait.
     private mutating func chargeOpening(
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // Do not charge for a group. If the client will be redirected to another consumer, do not charge yet: the user
-        // pays when that consumer is opened.
+        // Opening a group does not count against the user's write budget. Neither does a request that will be
+        // redirected to another consumer: the budget is charged later, when that other consumer is opened.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -307,9 +307,9 @@ package struct ConsumerDirectory {
         if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
-        // The other node may be asking to clean up the consumer because it looks abandoned. That node can be wrong if
-        // it has just started and does not know all live nodes yet. So refuse if the consumer is open on this node, or
-        // if the process that wrote its record is still running.
+        // The asking node may believe that the consumer is abandoned, and want to clean it up. But a node that has just
+        // started does not know all live nodes yet, so it can be wrong. Refuse the cleanup if the consumer is open on
+        // this node, or if the consumer's record was written by a process that is still running.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
@@ -324,7 +324,8 @@ package struct ConsumerDirectory {
 
     private func answer(_ inquiry: ConsumerMessage.Inquiry, about key: ConsumerKey, isTaken: Bool, _ turn: inout Turn) {
         var record = isTaken ? nil : table[key]
-        // The node that asks may run an older version of Roost, which does not understand the field `rights`.
+        // An inquiry without `rights` may come from an older version of Roost, which cannot decode that field. So leave
+        // the field out of the answer too.
         if inquiry.rights == nil { record?.rights = nil }
         turn.send(
             .answer(key, number: inquiry.number, from: ledger.origin, record, isTaken: isTaken),

@@ -112,12 +112,12 @@ package struct StoredWill: Sendable {
     /// The message to publish. It has a message id, so subscribers receive it only once even if two nodes publish it.
     let draft: Draft
     let delay: Duration
-    /// The topic's generation when the client's permission was checked. If the topic is deleted and created again, the
-    /// will message is not published.
+    /// The generation that the topic had when the node checked the client's permission. If the topic is later deleted
+    /// and created again, the node does not publish the will message to the new topic.
     let generation: UInt32
 
-    /// The memory for the will's session id and message id, in bytes. It is a constant, so that a client that
-    /// reconnects with the same will does not need more room than before.
+    /// A fixed estimate of the memory for the will's session id and message id, in bytes. The real lengths are ignored,
+    /// so that the same will always has the same size when a client reconnects.
     private static let idBytes = 128
 
     fileprivate var memorySize: Int {

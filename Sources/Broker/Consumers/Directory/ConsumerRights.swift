@@ -32,7 +32,8 @@ package struct ConsumerRights: Equatable, Sendable {
     /// - The consumer has at least one subscription.
     /// - The client has permission for all of the consumer's subscriptions, and for its last-will message.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
-        // Older versions of Roost did not store rights in the record.
+        // Allow a client that has all the rights stored in the record. Also allow any client if the record comes from
+        // an older version of Roost, which stored no rights.
         guard let rights = record.rights, !includes(rights) else { return true }
         guard let own = claim(),
             let subscriptions = ConsumerProgress.subscriptions(

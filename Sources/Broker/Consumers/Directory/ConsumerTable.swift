@@ -26,8 +26,8 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// The consumers that have changed since the last call of ``drainChangedKeys()``. If such a consumer subscribes or
-    /// subscribed to a group, the group is listed too, because it may have gained or lost a subscriber.
+    /// The consumers that have changed since the last call of ``drainChangedKeys()``. Their groups from before and
+    /// after the change are listed too, because those groups may have gained or lost a subscriber.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {

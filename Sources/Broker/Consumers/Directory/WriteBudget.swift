@@ -14,7 +14,8 @@ package struct WriteBudget {
     private static let bytesPerSecond = 4 << 20
     /// How long an empty token bucket takes to refill completely.
     private static let burst: Duration = .seconds(4)
-    /// The minimum number of token buckets for a cleanup. A cleanup removes the buckets that have refilled completely.
+    /// Token buckets that have refilled completely are removed from time to time. This cleanup runs only if there are
+    /// at least this many buckets.
     private static let cleanupMinimum = 64
 
     /// When each user's token bucket will be full again. The bucket holds the number of bytes that the user may still

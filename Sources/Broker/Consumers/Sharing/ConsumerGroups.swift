@@ -90,11 +90,11 @@ struct ConsumerGroup {
     /// keyed by the hash of those permissions (``SharingMember/rights``). Each list holds only topics that its members
     /// may consume. A topic can be in several lists.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// The waiting topics that the group retries on a timer.
+    /// The topics whose waiting messages the group tries to deliver again on a timer.
     ///
-    /// Normally, a topic is retried when a member has room again and finds the topic in its list in ``waiting``. But a
-    /// topic is added to at most ``awaitedRights`` lists, so some members may not find it. Topics that reach this limit
-    /// need the timer.
+    /// Most topics need no timer: when a member has room again, the group retries the topics on that member's list in
+    /// ``waiting``. But one topic can be on at most ``awaitedRights`` lists. A topic at this limit may be missing from
+    /// some members' lists, so it needs the timer.
     private var polled = ArrivalList<TopicName>()
     /// The consumer that hands out the group's messages to the members; nil unless it runs on this event loop.
     private(set) var dispatcher: ConsumerID?
@@ -205,8 +205,8 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// A topic can be in at most this many of the lists in ``waiting``. There is one list for each set of permissions
-    /// that members have.
+    /// Members with the same permissions share one list of topics in ``waiting``. This is the maximum number of lists
+    /// that one topic can be on.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
@@ -216,7 +216,8 @@ struct ConsumerGroup {
         members.contains { !loads[$0]!.isUnavailable && !nodes.contains($1.address.origin.node) && isIncluded($1) }
     }
 
-    /// Makes a topic wait until a member has room for one of its messages. Only members that pass `isAllowed` count.
+    /// Puts a topic on a waiting list until a group member has room for one of the topic's messages. Members for which
+    /// `isAllowed` returns false are ignored.
     ///
     /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {

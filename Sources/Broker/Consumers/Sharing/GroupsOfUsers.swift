@@ -33,8 +33,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// Estimates the largest number of `patterns` that can match a single topic. Only topics that match `self`
-        /// count. The estimate may be too high, but is never too low.
+        /// Given any one topic that matches `self`, how many of `patterns` can match it too? Returns an upper bound for
+        /// that number.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -52,9 +52,9 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // Only `limit` groups of one user may match the same topic. Check this for the new group, and also for each
-        // existing wildcard group that overlaps it. If an existing group exceeded the limit, its members could not
-        // rejoin after reconnecting.
+        // At most `limit` of a user's groups may match the same topic. The new group must stay within this limit. It
+        // also must not push an existing wildcard group over the limit, because that group's members could then not
+        // rejoin after a reconnect.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

@@ -99,8 +99,8 @@ final class SharingHandler {
             let consumer = consumers[id], let sessionIndex = context.session(of: consumer),
             let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued,
             authorizer.consumeRefusal(sessionIndex, topic) == nil,
-            // Refuse the message if its topic was deleted and created again, and this loop knows only the old topic. In
-            // that case, `consumeRefusal` has checked the wrong permissions.
+            // Refuse the message if it belongs to a recreated topic that this loop has not learned about yet. The
+            // `consumeRefusal` call above has then checked the permissions of the old, deleted topic.
             context.topics[topic].definition.generation >= message.generation,
             // Limit the number of messages assigned to this member. If a member stops acknowledging, its messages time
             // out and are assigned again. Without a limit, the member could collect more and more copies of the same

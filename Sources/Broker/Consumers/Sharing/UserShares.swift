@@ -5,8 +5,8 @@
 struct UserShares {
     private typealias Share = (count: Int, bytes: Int)
 
-    /// The share that each user is guaranteed, even if the group has reached its total limit. A user can always get
-    /// another delivery while having fewer than `count` deliveries and fewer than `bytes` bytes unacknowledged.
+    /// Each user's guaranteed share of unacknowledged deliveries. A user who is below both `count` and `bytes` can get
+    /// another delivery, even if the group has reached its total limit.
     private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
 
     /// Whether the group's filter has a wildcard.

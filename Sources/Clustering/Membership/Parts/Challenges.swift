@@ -22,7 +22,8 @@ package struct Challenges: Sendable {
         package let number: UInt32
         /// How many more pings will be sent.
         package fileprivate(set) var pingsLeft: Int
-        /// When to ping the current owner of the id again. If no pings are left, this is the deadline for its answer.
+        /// When to send the next ping to the process that owns the disputed node id. After the last ping, this is the
+        /// deadline for that process to answer.
         package fileprivate(set) var nextAt: MonotonicTime
 
         /// The node id that both processes claim.
@@ -81,9 +82,10 @@ package struct Challenges: Sendable {
         return steps.reversed()
     }
 
-    /// Handles the answer to a ping that was sent because two processes claim the same node id. The process that had
-    /// the id first has answered, so the conflict ends. Returns that conflict, or nil if the answer belongs to no
-    /// conflict.
+    /// Handles the answer to a ping. When two processes claim the same node id, this node pings the one that had the id
+    /// first. An answer proves that this process is still running, and ends the conflict.
+    ///
+    /// - Returns: the conflict that has ended; nil if the ping was not part of a conflict.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) -> Challenge? {
         challenges.firstIndex { $0.node == node && $0.number == number && $0.incumbent == run }
             .map { challenges.remove(at: $0) }

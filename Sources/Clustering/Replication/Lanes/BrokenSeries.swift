@@ -14,7 +14,7 @@ package struct BrokenSeries {
     /// Whether a part of this series could not be sent.
     package func contains(_ series: Int) -> Bool { newer.contains(series) || older.contains(series) }
 
-    /// Marks a series as broken. This may forget the oldest series.
+    /// Records that a part of this series could not be sent. The oldest entries may be dropped to make room.
     package mutating func insert(_ series: Int) {
         newer.insert(series)
         if newer.count >= Self.limit { older = exchange(&newer, with: []) }

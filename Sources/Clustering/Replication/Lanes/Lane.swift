@@ -171,11 +171,11 @@ struct Lane {
         control += LaneItem.start(vector, epoch: epoch, to: peer)
     }
 
-    /// Whether the queue of outgoing control messages has room.
+    /// Whether the queue of outgoing control messages has room. While the queue is full:
     ///
-    /// While the queue is full, this node requests no records from the peer. It also cannot send a confirmation when
-    /// the peer changes its subscription filters. So on such a change, this node forgets all of the peer's filters, and
-    /// the peer sends them again later.
+    /// - This node requests no records from the peer.
+    /// - This node cannot confirm changes to the peer's subscription filters. If a change arrives, this node discards
+    ///   its copy of the filters. The peer later notices that the copy is missing, and resends all filters.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.

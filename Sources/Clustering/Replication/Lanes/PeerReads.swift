@@ -16,8 +16,7 @@ package struct PeerReads {
     /// the result will be ignored.
     private var hasStaleRepairRead = false
 
-    /// A peer's request for records that this process did not write. They come from another node, or from an earlier
-    /// process of this node.
+    /// A peer's request for records that were written by another node, or by this node before it restarted.
     private struct Pull {
         let origin: Origin
         var after: [UInt64]
@@ -124,8 +123,8 @@ package struct PeerReads {
     /// returns the items to send. Returns nil if this node is not reading the log for such a request.
     package mutating func makeRepairItems(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
-            // The peer sent a new request while this chunk was being read for the old one. Ignore the chunk. If the new
-            // request continued from the end of this chunk, it would skip records that it needs.
+            // This chunk was read for an old request, and the peer has since sent a new request. Ignore the chunk.
+            // Continuing from the chunk's end would skip records that the new request needs.
             hasStaleRepairRead = false
             return []
         }

@@ -24,10 +24,11 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// The position of the frame's last refused record, for each slot (a hash bucket of topics). This node refuses
-        /// a record that arrives while earlier records are missing. The dictionary is usually empty.
+        /// This node refuses a record that arrives while earlier records are still missing. For each slot (a hash
+        /// bucket of topics), this dictionary holds the position of the last such record in the frame. It is usually
+        /// empty.
         ///
-        /// The frame is not durable until the peer has resent the refused records and this node has synced them.
+        /// The frame is not durable until the peer has resent those records and this node has synced them.
         let early: [Slot: UInt64]
     }
 
@@ -61,8 +62,8 @@ package struct ReceiveWindow {
     ///
     /// - Parameters:
     ///   - sequence: the last local sequence number of the frame's records; 0 for none.
-    ///   - early: for each slot (a hash bucket of topics), the position of the frame's last record that arrived too
-    ///     early. This node refuses a record that arrives before the records that precede it.
+    ///   - early: the frame's records that this node refused because earlier records were still missing. For each slot
+    ///     (a hash bucket of topics), it holds the position of the last refused record.
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))

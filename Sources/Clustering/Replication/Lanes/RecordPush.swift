@@ -28,8 +28,8 @@ package struct RecordPush {
     private var prepared = Deque<LaneItem>()
     /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
-    /// The number of log reads whose results must be ignored. They were still running when this node restarted sending
-    /// to the peer.
+    /// The number of outdated log reads, whose results must be ignored. A running read becomes outdated when the stream
+    /// of records to the peer is restarted.
     private var staleReads = 0
     /// Whether this node skipped records while it read the log for this peer. A record is skipped if the log no longer
     /// retains it. The flag is reset to false when reading reaches the end of the log.
@@ -62,8 +62,8 @@ package struct RecordPush {
         after = positions.isEmpty ? [UInt64](repeating: 0, count: Slot.count) : positions
         preparedThrough = 0
         omitsRecords = false
-        // The peer may have missed messages of memory topics, and those cannot be resent from the log. Send it the
-        // latest offset of each topic, so that it can detect the loss.
+        // The peer may have missed messages of memory topics, which cannot be resent from the log. This flag makes the
+        // node send the latest offset of each topic, so that the peer can detect the loss.
         hasSkippedRecords = true
         if zip(after, tail.positionsBefore).allSatisfy({ $0 >= $1 }) {
             source = .tail(index: tail.base)
@@ -122,8 +122,9 @@ package struct RecordPush {
             hasSkippedRecords = true
             return false
         }
-        // The peer may delay syncing this frame to disk only if no publisher is waiting for any record in it. The loop
-        // below checks only the records that it adds. So if the frame already has items, forbid the delay.
+        // The peer must sync this frame to disk at once if a publisher is waiting for one of its records. The loop
+        // below checks this for each record that it adds. It does not check items that are already in the frame, so
+        // assume that those need an immediate sync.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -196,8 +197,8 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // A read skips a record that a newer record has replaced. The skipped record does not count as replicated until
-        // the peer has the replacement, which can be anywhere later in the log. So after a skip, leave
+        // Reading the log skips records that have been replaced by newer ones. A skipped record counts as replicated
+        // only once the peer has its replacement, which can be anywhere later in the log. So after a skip, leave
         // `preparedThrough` unchanged until a read reaches the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }

@@ -18,7 +18,7 @@ package struct RecordTail {
     /// How many old records have been removed so far. This is also the index of the oldest record that is still in
     /// memory.
     package private(set) var base = 0
-    /// A record that this node wrote is still in memory if its local sequence number is at least this value.
+    /// From this local sequence number on, all records written by this node are still in memory.
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64

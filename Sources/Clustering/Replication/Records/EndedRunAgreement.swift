@@ -19,10 +19,10 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer can help decide if all records of an exited process have arrived. This requires that the
-        /// peer has identified its own current process, and runs a recent version of Roost.
+        /// Whether this peer's agreement counts when the nodes check that they have all records of an exited process.
+        /// It counts only if the peer has identified its current process and runs a recent version of Roost.
         ///
-        /// The version matters because nodes shorten their clients' cursors after this decision. An older version would
+        /// The version matters because the nodes shorten their clients' cursors once they agree. An older version would
         /// misread a shortened cursor and deliver duplicates.
         package let canAgree: Bool
         /// Set if this node and the peer have the same digest (a hash of the stored records). `since` is the time when

@@ -34,9 +34,9 @@ package struct RecordPulls {
         pulls.values[index].hasBroughtRecords = true
     }
 
-    /// Called when the peer `holder` has finished answering a request for records. If the answer had new records,
-    /// closes the request. Otherwise keeps the request open for a while (`pause`), so that this node waits before it
-    /// asks for these records again.
+    /// Called when the peer `holder` has finished answering a request for records. If the answer had new records, this
+    /// method closes the request. Otherwise the request stays open for the duration `pause`, which keeps this node from
+    /// asking again at once.
     ///
     /// - Returns: whether the request was closed.
     package mutating func finished(
@@ -55,7 +55,7 @@ package struct RecordPulls {
     /// the records.
     package mutating func end(from holder: NodeID) { pulls = pulls.filter { $0.value.holder != holder } }
 
-    /// Gives up on each request for records that has brought no record for `timeout` or longer.
+    /// Gives up on stalled requests. A request is stalled if no record has arrived for it during the last `timeout`.
     package mutating func expire(after timeout: Duration, at now: MonotonicTime) {
         pulls = pulls.filter { now - $0.value.lastRecord < timeout }
     }

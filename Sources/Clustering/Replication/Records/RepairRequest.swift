@@ -1,6 +1,6 @@
 import Model
 
-/// A range of records that are lost from this node's log, and the answers that other nodes gave when asked for them.
+/// A request to other nodes for a range of records that this node's log has lost. It also tracks their answers.
 struct RepairRequest {
     let run: AbsentRange
     /// The positions that are still missing, in ascending order.

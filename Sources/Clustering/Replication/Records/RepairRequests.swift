@@ -31,8 +31,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Keeps `record` if this node's log has lost it. The caller later gets the record from ``drainRecovered()`` and
-    /// writes it to the log.
+    /// Keeps `record` if it is needed to repair this node's log. The caller later gets the record from
+    /// ``drainRecovered()`` and writes it to the log.
     ///
     /// - Returns: whether the record was kept.
     package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {

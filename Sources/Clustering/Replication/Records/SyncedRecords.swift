@@ -57,9 +57,10 @@ package struct SyncedRecords {
         }
     }
 
-    /// Skips a range of records that no longer exist. The skip takes effect once the log is synced up to `sequence`.
+    /// Advances `vector` past a range of records that no longer exist. If the log is not yet synced up to the local
+    /// sequence number `sequence`, the advance waits for that sync.
     ///
-    /// - Returns: whether the skip took effect at once.
+    /// - Returns: true if `vector` advanced at once.
     package mutating func skip(_ run: AbsentRange, after sequence: UInt64) -> Bool {
         guard sequence <= through else {
             absent.append((sequence, run))

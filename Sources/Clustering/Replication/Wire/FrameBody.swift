@@ -2,7 +2,7 @@ import Model
 
 /// The items of a frame that is being written. Items that are too large for any frame are refused.
 package struct FrameBody {
-    // Starts without capacity, because most bodies stay empty. Memory is allocated for the first item.
+    // Most bodies stay empty, so the writer allocates no memory until the first item is added.
     private var writer = ByteWriter(reservingCapacity: 0)
     /// The version of the wire format in which the items are encoded.
     package let version: UInt8

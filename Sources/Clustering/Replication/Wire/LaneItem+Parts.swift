@@ -3,8 +3,8 @@ import Model
 // Splits long lists into several items, because the size of a frame is limited. Each part is a valid item by itself, so
 // peers with any supported version understand it.
 extension LaneItem {
-    /// The approximate size of each part of a long list, in bytes. Applies only to lists that the peer can put together
-    /// again.
+    /// The approximate size of each part of a long list, in bytes. Lists that the peer cannot reassemble use
+    /// ``wholeBytes`` instead.
     static let partBytes = 32_768
     /// The approximate size in bytes at which a list of synced positions or of subscriber counts is split into parts.
     ///
@@ -22,8 +22,8 @@ extension LaneItem {
     ) -> [LaneItem] {
         let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
         let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // Every part except the last carries `partial` instead of the new version. Otherwise, the peer would confirm
-        // the new version before it had all parts.
+        // Only the last part carries the new version number, so that the peer cannot confirm that version before it has
+        // all parts. The earlier parts carry the placeholder version `partial`.
         let partial = base == 0 ? LocalInterest.emptyVersion : base
         return parts.enumerated().map { number, part in
             .interest(

@@ -20,16 +20,16 @@ package enum LaneItem: Sendable {
     case pulled(Origin)
     /// A heartbeat. When node A sends it to node B, it describes what A has:
     ///
-    /// - `digest` is a hash. It summarizes which records A has on disk from processes that have exited or are
-    ///   unreachable.
-    /// - `interest` is the version of A's copy of B's subscription filters.
-    /// - `presence` is the version of A's copy of B's presence list.
+    /// - `digest` is a hash that summarizes the records on A's disk. It covers only records whose writer has exited or
+    ///   is unreachable.
+    /// - `interest` says which version of B's subscription filters A has.
+    /// - `presence` says which version of B's presence list A has.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// Tells the receiver how the sender's subscription filters changed from version `base` to `version`. If `base` is
     /// 0, `added` is the complete list.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms that the sender has applied a change to the receiver's subscription filters. `highWatermarks` holds the
-    /// latest offset of each memory topic that the sender starts to forward because of this change.
+    /// The answer to an `interest` item. It confirms that the answering node has applied the change of filters. That
+    /// node may now forward additional memory topics; `highWatermarks` holds the latest offset of each.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out.
     ///
@@ -106,9 +106,8 @@ extension Record {
 
     /// Converts the record for a peer that uses the given version of the wire format.
     ///
-    /// In older versions, a topic change has no owner field, so this method drops the owner. The alternative is to
-    /// delay the record until the peer is upgraded. But until then, the peer would also miss all later permission
-    /// changes.
+    /// In older versions, a topic change has no owner field, so this method drops the owner. Holding the record back
+    /// until the peer is upgraded would be worse, because all later permission changes would wait behind it.
     func readable(in version: UInt8) -> Record {
         guard version < WireVersions.ownersInChanges,
             case .topic(.changed(let name, let generation, let revision, let settings, _?)) = body

@@ -61,10 +61,11 @@ package final class CentrifugoConversation: Dialect {
         return .failure(.authenticationRequired)
     }
 
-    /// Whether the request takes a right away, and so must run ahead of postponed requests.
+    /// Whether the request revokes access. Such a request must run before any postponed requests.
     ///
-    /// This includes an `unsubscribe` that the client itself sent, because this adapter then forgets the subscription.
-    /// If the request waited, messages would continue, and neither the backend nor an expired token could stop them.
+    /// A client's own `unsubscribe` counts too, because this adapter forgets the subscription at once. If the request
+    /// were postponed, the broker would keep sending messages. The adapter could no longer stop them when the backend
+    /// revokes access or the token expires.
     package func isRevocation(_ request: Request) -> Bool {
         switch request.command {
         case .unsubscribe, .assume: true
@@ -142,8 +143,8 @@ package final class CentrifugoConversation: Dialect {
             case (.new, .connect(let request)): connect(request, id: command.id)
             case (.new, _), (.requested, _), (_, .connect):
                 throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")
-            // An `unsubscribe` from the server API skips the client's command queue. Otherwise a client could stay
-            // subscribed by stalling that queue, which it can do by not reading its socket.
+            // An `unsubscribe` from the server API skips the client's command queue. A client can stall that queue by
+            // not reading its socket, and must not be able to stay subscribed that way.
             case (_, .inChannel(let name, .serverUnsubscribe)):
                 let channel = try CentrifugoChannel(name, identity.settings)
                 try run(.serverUnsubscribe, in: channel, id: command.id)
@@ -266,7 +267,8 @@ package final class CentrifugoConversation: Dialect {
         }
     }
 
-    /// Sends the reply to `connect` once all subscriptions that it started are ready.
+    /// Replies to the `connect` command. If the command started subscriptions, does nothing until all of them are
+    /// ready.
     private func answerConnectIfReady() {
         guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
         // Check for expired subscriptions here, because the timer that normally ends them has not started yet.
@@ -310,8 +312,8 @@ package final class CentrifugoConversation: Dialect {
             subscriptions.advance(topic, with: reply, at: clock(), &outbox)
             resume(after: topic)
         case (.unsubscribe, .refused(let refusal)):
-            // The broker refused to unsubscribe the client. Closing the connection is the only other way to stop the
-            // messages. They would otherwise continue even after the subscription's token has expired.
+            // The broker refused to unsubscribe the client, so close the connection instead. Otherwise the client would
+            // keep receiving messages, even after the subscription's token has expired.
             outbox.fail(CentrifugoError(.tooManyCommands, refusal.sentence))
         case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
@@ -365,8 +367,8 @@ package final class CentrifugoConversation: Dialect {
     /// Whether a publication may be pushed to the client. Returns false if the publication has `skip_history` and is
     /// older than the client's subscription.
     ///
-    /// The node pushes old publications when a client asks for what it has missed, and they do not all fit into the
-    /// reply.
+    /// Older publications get here when a client asks for the publications that it has missed. If they do not all fit
+    /// into the reply, the node pushes them.
     private func mayPush(_ item: Sequenced) -> Bool {
         guard let message = item.record.message, message.header(CentrifugoPublication.skipHeader) != nil else {
             return true

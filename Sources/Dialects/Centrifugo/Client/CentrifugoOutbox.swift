@@ -47,7 +47,7 @@ struct CentrifugoOutbox {
 
     var isWaitingForTurn: Bool { turn != .notNeeded }
 
-    /// Asks the connection for a turn on the event loop.
+    /// Notes that there is postponed work, so that the connection schedules it on the event loop.
     mutating func waitForTurn() { if turn == .notNeeded { turn = .needed } }
 
     mutating func startTurn() { turn = .notNeeded }

@@ -174,13 +174,14 @@ struct CentrifugoBacklog {
         }
     }
 
-    /// Notes that the `subscribe` to a topic may have finished.
+    /// Call this when the `subscribe` to a topic may have finished. ``next(isSettled:)`` then checks whether the
+    /// topic's waiting commands can run.
     mutating func release(_ topic: TopicName) {
         if commands[topic] != nil, !released.contains(topic) { released.append(topic) }
     }
 
-    /// Returns the next command that can run, and the topic that it has waited for. Commands that have waited for a
-    /// topic come first, because they are older than the others.
+    /// Returns the next command that can run. If the command was waiting for a `subscribe` to finish, also returns the
+    /// topic of that `subscribe`. Such commands run first, because they are older than the others.
     ///
     /// - Parameter isSettled: returns false if a `subscribe` to the topic is in progress.
     mutating func next(isSettled: (TopicName) -> Bool) -> (command: CentrifugoCommand, topic: TopicName?)? {

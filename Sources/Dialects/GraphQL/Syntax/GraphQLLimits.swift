@@ -11,8 +11,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of the response's `data` field, in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
-    /// The maximum number of fields and fragments visited during execution. It bounds the work that ``complexity`` does
-    /// not count: repeated fields, skipped fields and the items of introspection lists.
+    /// The maximum number of fields and fragments visited during execution. This limit is needed because ``complexity``
+    /// ignores repeated fields, skipped fields and the items of introspection lists.
     var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
 
     /// The maximum length of a name or an alias.
@@ -27,9 +27,9 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// How many times a subscription may select the same field under different aliases. Without this limit, a client
     /// could make each event contain many copies of the published message.
     static let subscriptionAliases = 2
-    /// How many subscriptions of one connection may watch the presence of the same topic, and how many may watch the
-    /// metrics. The limit is low, because the node encodes these events separately for each subscription. Further
-    /// subscriptions are refused.
+    /// The maximum number of presence subscriptions that one connection may have for the same topic. The same limit
+    /// applies to its metrics subscriptions. Further subscriptions are refused. The limit is low, because the node
+    /// encodes presence and metrics events separately for each subscription.
     static let duplicateSubscriptions = 8
     /// The memory limit for all subscriptions of one connection, in bytes.
     static let subscriptionBytes = 4 << 20

@@ -22,7 +22,8 @@ package struct MQTTSubscription: Equatable {
         var retainHandling: RetainHandling { RetainHandling(rawValue: flags >> 4) ?? .never }
     }
 
-    /// When the node sends the retained messages that match a subscription.
+    /// Whether a SUBSCRIBE makes the node send the matching retained messages: always, only if the subscription is new,
+    /// or never.
     enum RetainHandling: UInt8 {
         case always, ifNew, never
     }

@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The retry period of a batch starts when `entries.first` was queued. Public-channel events come last in
-        // `entries`, so an old public event cannot shorten the period for the other events.
+        // The batch's retry period is counted from the time when its first entry was queued. That is why `signed` comes
+        // first: an old public-channel event must not cut short the retries of the signed events.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -14,11 +14,11 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// The events that the sender (the oldest node) has not delivered or dropped yet. If the sender stops, this node
-    /// may have to send them. The key is the event's fingerprint.
+    /// Backup copies of pending events, keyed by fingerprint. Only the oldest node sends webhooks. An event is pending
+    /// until that node delivers it or gives up. If that node stops, this node may have to send these events.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
-    /// Webhook events that another node delivered or dropped before this node saw them. When this node sees such an
-    /// event, it ignores the event.
+    /// Another node can report a webhook event as delivered or dropped before this node has seen the event. Such events
+    /// are remembered here, so that this node ignores them when they appear.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
     /// The clients that this node reported as gone only because it lost contact with their node.
     ///

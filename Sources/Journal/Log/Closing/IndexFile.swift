@@ -134,7 +134,8 @@ extension Recovery {
                 let number = UInt32(try head.count(upTo: Int(Int32.max)))
                 guard number >= restored.segments.nextNumber else { return nil }
                 var segment = try Segment(from: &head, number: number)
-                // Look near the end, because an older build may have continued the segment without a salt.
+                // Read the salt from a batch near the end of the segment. The first batch could be misleading, because
+                // an older build may have appended batches that have no salt.
                 segment.salt = readSalt(
                     of: segment.firstSequence, at: segment.start(for: .max), default: restored.segments.active?.salt)
                 restored.segments.append(segment)

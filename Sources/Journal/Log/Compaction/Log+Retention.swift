@@ -6,7 +6,8 @@ package struct CompactionSummary: Sendable, Equatable {
     package var dropped = 0
     /// The number of segments that were rewritten.
     package var rewritten = 0
-    /// How many times a topic's index was searched for entries of the deleted or rewritten segments.
+    /// The number of searches through a topic's index. Each search looks for entries that point into deleted or
+    /// rewritten segments.
     package var searchedTopics = 0
     /// The old epochs that this compaction removed from the log's indexes. An epoch is one lifetime of a node's
     /// process.
@@ -84,7 +85,7 @@ extension Log {
         return done
     }
 
-    /// Drops the old versions of a table's rows, if their replacements have a local sequence number up to `sequence`.
+    /// Drops the row versions of a table that were replaced at or before the local sequence number `sequence`.
     mutating func dropOldRows(of table: TopicGeneration, replacedThrough sequence: UInt64) {
         for entry in topics[table]?.dropSuperseded(durable: sequence) ?? [] { markDead(entry) }
     }

@@ -1,12 +1,14 @@
 /// A secret random number that the log writes into the header of every batch.
 ///
-/// After damaged bytes, a reader searches the file for the next batch header. This search also passes over the payloads
-/// of messages, and a client can publish a payload that looks like a batch. But the client does not know the salt, so
-/// the reader can tell the forged header from a real one. SQLite's write-ahead log has salts in its frame headers too.
+/// When a reader finds damaged bytes, it searches the file for the next batch header. This search also scans message
+/// payloads, and a client can publish a payload that looks like a batch. But the client does not know the salt, so the
+/// reader can tell the forged header from a real one. SQLite's write-ahead log has salts in its frame headers too.
 ///
-/// Older builds write the number of records in this field, and never read it. So both can read each other's files.
+/// Older builds write a record count in the same header field, but never read it. So old and new builds can read each
+/// other's files.
 package struct BatchSalt: Equatable, Sendable {
-    /// This bit is set in every salt, and never in a number of records.
+    /// This bit is set in every salt. Older builds store a record count in the same header field. A count never has
+    /// this bit set, so a reader can tell the two apart.
     private static let marker: UInt32 = 1 << 31
 
     /// The value in a batch header.

@@ -78,8 +78,8 @@ package struct DiskReserve: Sendable {
 
     /// Frees disk space before the log is opened, by deleting one file that startup does not need.
     static func releaseBeforeStart(in storage: any Storage) throws(StorageError) {
-        // The log needs none of these files to start. If the `SegmentLengths` file is deleted, the next compaction
-        // recreates it.
+        // The log can start without these files. If the `SegmentLengths` file is deleted, the next compaction recreates
+        // it.
         for name in [fileName, IndexFile.name, SegmentLengths.name] {
             do {
                 try storage.remove(name)

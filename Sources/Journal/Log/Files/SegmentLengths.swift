@@ -5,8 +5,8 @@ import Model
 /// Recovery uses this file to detect missing or truncated segments. If a segment is not listed in the file, recovery
 /// relies on the segment headers alone.
 ///
-/// A segment's header also holds the length of the previous segment. The file is still needed, because a segment loses
-/// that length when compaction rewrites it.
+/// Each segment's header also stores the length of the previous segment. But the headers are not enough, because
+/// compaction does not preserve this value when it rewrites a segment.
 struct SegmentLengths: Equatable, Sendable {
     /// The length of each segment in bytes, keyed by the segment's first local sequence number.
     var lengths: [UInt64: Int] = [:]

@@ -17,7 +17,8 @@ struct SegmentWalk {
     private static let sectorSize = 512
 
     private let base: Int
-    /// The salt of the latest batch. It becomes nil where an older build continued the segment after a downgrade.
+    /// The salt of the latest batch; nil if that batch has none. Older builds write no salt, so after a downgrade a
+    /// segment can continue with unsalted batches.
     private var salt: BatchSalt?
     private var position: Int
     private var batchEnd = 0
@@ -67,8 +68,8 @@ struct SegmentWalk {
         // continue there if that frame is valid. Otherwise, skip the rest of the batch.
         let start = position
         position = batchEnd
-        // Do not trust a length that spans two sectors. If one of them was lost, the length could point into the
-        // message's payload, where a client may have put a forged frame.
+        // Do not trust the frame's length field if its four bytes lie in two disk sectors. If one sector was lost, the
+        // length may be too small. It would then point into the payload, where a client may have put a forged frame.
         let isInOneSector = (base + start) % Self.sectorSize + MemoryLayout<UInt32>.size <= Self.sectorSize
         if isInOneSector, start + SegmentFormat.frameHeaderSize <= batchEnd {
             let next = start + SegmentFormat.frameHeaderSize + Int(bytes.integer(at: start, as: UInt32.self))

@@ -58,8 +58,8 @@ struct DuplicateIndex: Sendable {
     /// Adds one stored copy of a message to the index. If the message has other copies within `window`, returns a
     /// ``FlagUpdate`` for each copy, including the new one. Otherwise, returns an empty array.
     ///
-    /// - Parameter isRetained: returns whether a copy is still in the log. The index has to ask, because the log does
-    ///   not report when it drops the only copy of a message.
+    /// - Parameter isRetained: returns whether a copy is still in the log. The index cannot know this itself, because
+    ///   the log reports a dropped message only if that message has duplicates.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -89,7 +89,8 @@ struct DuplicateIndex: Sendable {
         return copies[Self.cluster(around: index, in: copies, window)]
     }
 
-    /// Notes that one copy of a message was dropped or is damaged. Returns the new flags of the message's other copies.
+    /// Notes that one stored copy of a message was dropped or is damaged. Returns new flags for the remaining copies.
+    /// The flags say which copies are hidden from readers as duplicates.
     mutating func markGone(_ sequence: UInt64, window: Duration) -> [FlagUpdate] {
         guard let key = several[sequence], let index = groups[key]?.firstIndex(where: { $0.sequence == sequence })
         else { return [] }
@@ -115,7 +116,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Removes the index entries of messages that the log no longer retains, except for messages that have duplicates.
+    /// Removes a message from the index if the log has dropped it. Messages that have duplicates stay in the index.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {
@@ -227,10 +228,11 @@ extension DuplicateIndex {
     }
 }
 
-/// Compressed storage for the keys that have exactly one copy.
+/// Compressed storage for the keys of messages that have no duplicates.
 private struct SingleCopies: Sendable {
     private var keys = HashList()
-    /// The message copy for each key, in the same order as `keys`. Removing a copy only marks its element as gone.
+    /// `copies[i]` describes the message with the key `keys.all[i]`. When a message is removed, its element stays in
+    /// the list and is marked as gone.
     private var copies = PackedList<Row>()
     /// The distinct writers (origins) of the copies. To save memory, each copy stores an index into this set instead of
     /// a whole `Origin`.

@@ -41,16 +41,18 @@ package struct Entry: Sendable {
     /// Whether the message counts towards the `liveBytes` of a segment.
     var countsAsLive: Bool { segment > 0 && flags.isDisjoint(with: [.expired, .damaged]) }
 
-    /// How many bytes the message counts towards the size limit of a page. This is normally the size of its payload.
-    /// It is more if the rest of the message is large, so that the limit also restricts the memory of the page.
+    /// The number of bytes that this message uses of a page's size limit. Normally, only the payload counts. Other
+    /// fields, such as headers, count too if they are large. Otherwise a page could use far more memory than its limit.
     var pageCost: UInt32 {
         if flags.contains(.expandsInMemory) { return UInt32(clamping: Int(size) * Self.expansionFactor) }
         return max(payloadSize, UInt32(clamping: Int(size) - Self.uncountedBytes))
     }
 
-    /// A page's size limit ignores this many bytes of each message. That is enough for its names and ids.
+    /// An allowance for the names and ids in each message, in bytes. These bytes do not count towards a page's size
+    /// limit.
     private static let uncountedBytes = 1_024
-    /// A short header takes about 4 bytes on disk and 64 in memory.
+    /// Roughly how many times larger a message can be in memory than on disk. For example, a short message header takes
+    /// about 4 bytes on disk and 64 bytes in memory.
     private static let expansionFactor = 16
 
     func isExpired(at now: WallTime) -> Bool { expiry <= now.milliseconds }
@@ -63,7 +65,8 @@ extension Entry {
             sequence: sequence, time: record.time, offset: message.offset, expiry: message.expiry?.milliseconds ?? .max,
             segment: segment, position: UInt32(position), size: UInt32(size),
             payloadSize: UInt32(message.size), flags: [])
-        // A deleted row's last value is not stored, so reading the message from disk does not allocate it.
+        // Estimate the memory that the message needs when it is read back from disk. Leave out `formerPayload` (a
+        // deleted row's last value), because it is never written to disk.
         let decodedSize = record.payloadCount - (message.formerPayload?.count ?? 0)
         if segment > 0, decodedSize > 2 * size + Self.uncountedBytes { flags = .expandsInMemory }
     }

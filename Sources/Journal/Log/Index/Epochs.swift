@@ -7,10 +7,11 @@ import Model
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]
-    /// Like ``lastTimes``, but the origin in `current` may be missing, or its time may be outdated.
+    /// The time of each origin's newest record, without the latest update, which is in `current`. ``lastTimes``
+    /// combines the two.
     private var storedTimes: [Origin: HybridTime] = [:]
-    /// The origin of the last observed record, and its newest time. Records arrive in batches from one origin, so most
-    /// of them need no dictionary lookup.
+    /// The writer (origin) of the last observed record, and the time of that writer's newest record. Consecutive
+    /// records usually have the same writer, so this cache avoids most lookups in `storedTimes`.
     private var current: (origin: Origin, time: HybridTime)?
     /// For each node, the newest epoch that has been removed from the log's indexes.
     package private(set) var forgotten: [NodeID: Epoch]

@@ -49,8 +49,8 @@ package enum IndexShortage: Equatable, Sendable {
 package struct IndexBudget: Sendable {
     /// The minimum number of topics that one step visits.
     package static let topicsPerStep = 2_048
-    /// The index's memory is measured in steps. For each record appended since the previous step, the next step visits
-    /// this many extra topics. So the busier the log is, the sooner the measurement finishes.
+    /// How many extra topics a measurement step visits for each record appended since the previous step. The busier the
+    /// log is, the fewer steps it takes to measure the index's memory.
     private static let topicsPerRecord = 16
     /// A generous estimate of the bytes that one record adds to the index.
     private static let recordBytes = 256
@@ -78,12 +78,13 @@ package struct IndexBudget: Sendable {
         var usage: [String: Int]?
     }
 
-    /// - Parameter limit: the memory limit of the index in bytes. This is not a hard limit. When it is reached, users
-    ///   whose topics take little memory are not blocked at once. See ``IndexShortage``.
+    /// - Parameter limit: the soft memory limit of the index in bytes. The index can grow beyond it, because topics
+    ///   whose owners use little memory keep accepting messages for a while. See ``IndexShortage``.
     package init(limit: Int) { self.limit = limit }
 
-    /// Whether the caller must call ``update(from:mayHaveShrunk:)`` again soon. True while a measurement is in
-    /// progress. Also true if some users' topics are blocked, but the index may have shrunk since it was last measured.
+    /// Whether the caller must call ``update(from:mayHaveShrunk:)`` again soon. True in two cases:
+    /// - A measurement is in progress.
+    /// - Some topics refuse messages for lack of memory, and memory may have been freed since the last measurement.
     package var isMeasuring: Bool { measurement != nil || mustRepeat }
 
     private var mustRepeat: Bool { isOutdated && shortage != .nobody }

@@ -178,9 +178,10 @@ package struct MessageIndex: Sendable {
     }
 
     /// Adds several messages from the same partition. The messages must have no id and no time to live, and must not be
-    /// table rows. Skips messages that are already in the index, and returns the size on disk of the others.
+    /// table rows. Skips messages that are already in the index.
     ///
     /// - Parameter base: a position in the segment. The positions in `frames` are relative to it.
+    /// - Returns: how many bytes the added messages occupy on disk.
     mutating func append(
         restOfBurst burst: ArraySlice<Sequenced>, of partition: Partition, frames: ArraySlice<BatchWriter.Frame>,
         segment: UInt32, at base: Int
@@ -420,8 +421,9 @@ package struct MessageIndex: Sendable {
     /// Removes each entry of the given segments if `isDead` returns true for that entry.
     package mutating func remove(inSegments segments: Set<UInt32>, where isDead: (Entry) -> Bool) {
         for number in partitions.indices {
-            // Work in batches, because unpacked entries need much memory. Each batch rebuilds the partition's list of
-            // blocks, so a large partition gets larger batches.
+            // Remove the entries in batches, because unpacking them all at once would take too much memory. Each batch
+            // rebuilds the partition's list of blocks. To limit the number of rebuilds, a large partition uses larger
+            // batches.
             let limit = max(4_096, partitions[number].count / 64)
             var start = 0
             while true {

@@ -10,8 +10,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with the numbers of the elements that it holds. Unlike an index, an element's number
-    /// stays the same when the first element is removed. The number is the index plus `packed.lowerBound`.
+    /// The compressed blocks, each with the range of element numbers that it covers. An element's number is its index
+    /// plus `packed.lowerBound`. Removing the first element shifts all indexes, but not the numbers.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
     private var peak = PeakCount()
     /// The range of element numbers that are stored in compressed blocks. The element at index `i` has the number

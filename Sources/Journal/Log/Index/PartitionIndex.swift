@@ -50,8 +50,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Searches need the times in ascending order, so never store a time below the previous entry's. A duplicate
-        // message can be out of order, because its timestamp must be close to that of the original message.
+        // Searches need ascending times, so raise this entry's time to the previous entry's time if necessary. That can
+        // happen for a duplicate message, which is backdated to about the time of the original.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -123,8 +123,8 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // Entries at the very start of the index go through `removeFirst()`, like expired entries, because it also
-        // advances `droppedThrough`. `leading` counts them: it is 2 for the indices [0, 1, 5].
+        // `leading` is how many consecutive entries are removed from the front: 2 for the indices [0, 1, 5]. Remove
+        // those with `removeFirst()`, which also advances `droppedThrough`.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })

@@ -42,12 +42,12 @@ package struct RingUsage: Sendable {
     private static let shares = 8
 
     private let limit: Int
-    /// The messages of all owners, oldest first. The owner's account says which topic a message belongs to.
+    /// The messages of all topic owners, oldest first. To find a message's topic, look in `accounts[owner]`.
     private var order = Deque<(sequence: UInt64, owner: String)>()
     /// The memory usage of each topic owner. Owners without messages have no entry.
     private var accounts: [String: Account] = [:]
-    /// The topic owners who use more than one share of the memory limit (see ``shares``). There is room for only a few
-    /// such owners, so the list is short.
+    /// The memory limit is divided into equal ``shares``. These are the topic owners who use more than one share. Only
+    /// a few owners can do so at once, so the list is short.
     private var largeOwners: [String] = []
     /// The total size of the messages in bytes.
     package private(set) var bytes = 0

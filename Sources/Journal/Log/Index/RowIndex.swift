@@ -36,8 +36,8 @@ struct RowIndex: Sendable {
     /// The location of a row's newest version; nil if the row does not exist.
     func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
 
-    /// Whether the row at this local sequence number is hidden from `viewer`. Only the newest version of a row can be
-    /// hidden. For any other message, returns false.
+    /// Whether the row at this local sequence number has a list of readers that excludes `viewer`. The index keeps that
+    /// list only for a row's newest version, so the result is false for all other messages.
     func isHidden(_ sequence: UInt64, from viewer: Principal) -> Bool {
         guard let readers = readersBySequence[sequence] else { return false }
         return !readers.include(viewer)
@@ -46,8 +46,8 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
     /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        // When a client retries a write, the duplicate is stored with revision 0. Nobody will read the duplicate if the
-        // row already has a newer version. So its list of readers must not mark the table as restricted.
+        // A row with a list of readers marks the table as restricted. The exception is a duplicate from a retried write
+        // (revision 0) when the row already has a newer version, because nobody will ever read that duplicate.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
         if head.readers != nil, !isUnusedCopy { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else {
@@ -65,8 +65,10 @@ struct RowIndex: Sendable {
         return location
     }
 
-    /// Removes each outdated row version whose replacement is durable, and returns the locations of the removed
-    /// versions. Does nothing until more than 1/16 of the table's `count` messages are outdated.
+    /// Removes outdated row versions, and returns their locations. A version is removed only after its replacement is
+    /// durable. Does nothing until more than 1/16 of the table's messages are outdated.
+    ///
+    /// - Parameter count: the number of messages in the table.
     mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }

@@ -23,8 +23,8 @@ struct SmallArray<Element: Sendable>: RandomAccessCollection, Sendable {
         }
     }
 
-    /// Changes an element in place. The subscript can do so too, but allocates memory each time, because the compiler
-    /// cannot inline an accessor that yields in two places.
+    /// Changes an element in place without allocating memory. Changing it through the subscript allocates each time,
+    /// because that accessor has two `yield` statements and the compiler cannot inline it.
     @inline(__always)
     mutating func update<Result>(at index: Int, _ change: (inout Element) -> Result) -> Result {
         index == 0 ? change(&first!) : change(&others[index - 1])

@@ -111,9 +111,9 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // An epoch is one run of a node. The log has dropped the messages that the partition's node wrote in all
-            // epochs up to and including `epoch`. `completeOffset` means that the reader has everything up to the end
-            // of the partition's own epoch. So the reader can have missed messages only if `epoch` is later than that.
+            // Each start of a node begins a new epoch. The log has dropped that node's messages up to and including
+            // `epoch`. A reader at `completeOffset` has read all of this partition's epoch. So the reader can have
+            // missed messages only if the log has dropped a later epoch too.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)

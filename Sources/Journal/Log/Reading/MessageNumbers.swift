@@ -40,8 +40,8 @@ struct MessageNumbers {
         if index < partition.count, partition[index].offset == receipt.offset {
             return number(at: partition[index].sequence)
         }
-        // Retention has already dropped this message. `number(at:)` counts all messages dropped from the partition,
-        // including those published after this one. Subtract those later messages.
+        // Retention has already dropped this message. `number(at:)` can be too high in this case: it counts all of the
+        // partition's dropped messages, even those newer than this message. Subtract the newer ones.
         let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
@@ -73,9 +73,9 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention may have dropped a recent message that the reader has not seen, because it drops messages by
-        // timestamp and not in order of arrival. The cursor `seen` would skip that message. Move the cursor back to
-        // before the message.
+        // Retention drops messages by timestamp, not in order of arrival. So it may have dropped a message that arrived
+        // too recently for the reader to have seen it. `seen` wrongly counts such a message as read, so move the cursor
+        // back to before the message.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }

@@ -32,9 +32,10 @@ struct StartResolver {
     /// The last offset that this node knows in a partition.
     ///
     /// If a table reader's cursor is beyond this offset, the node moves the cursor back to it. Otherwise the reader
-    /// could end up with an outdated row. Suppose that the reader gets version 5 of a row from node A, and then
-    /// connects to node B. B has only version 4, and may send it. When version 5 reaches B, the reader needs it again.
-    /// But B would skip it if the cursor were still at version 5.
+    /// could end up with an outdated row:
+    /// 1. The reader gets version 5 of a row from node A, and then connects to node B.
+    /// 2. B has only version 4 and sends it. The reader replaces version 5 with version 4.
+    /// 3. Version 5 reaches B. B does not send it, because the cursor says that the reader already has it.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
@@ -76,9 +77,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // In each partition, limit the cursor to the last offset that this node knows. Otherwise the reader could
-            // skip rows that reach this node later. For example, a cursor can say that the reader has all rows that
-            // node A wrote before its restart, although some of these rows are still on their way.
+            // In each partition, cap the cursor at the last offset that this node knows, so that the reader does not
+            // skip rows that arrive here later. For example, a cursor may cover everything that node A wrote before a
+            // restart, while some of those rows are still on their way to this node.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

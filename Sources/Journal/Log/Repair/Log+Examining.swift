@@ -153,8 +153,9 @@ extension Log {
     }
 }
 
-/// Detects lost records while a segment is read. The records that one process writes to one slot have consecutive
-/// numbers. If numbers are missing after a damaged byte range, that range may have held those records.
+/// Detects lost records while a segment is read. Each process numbers its records consecutively within each slot (a
+/// hash bucket of topics). If record 7 is followed by damaged bytes and then by record 10, the damaged bytes may have
+/// held records 8 and 9.
 private struct JournalPositions {
     private struct Journal: Hashable {
         let origin: Origin

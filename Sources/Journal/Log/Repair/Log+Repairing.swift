@@ -17,8 +17,8 @@ extension Log {
         }
     }
 
-    /// Saves the records so that they can be used to repair later segments. For each record, looks for a damaged
-    /// segment after segment `number` that may have contained the record. If there is none, the record is dropped.
+    /// Assigns each record to a damaged segment that may have contained it, for use in that segment's repair. Considers
+    /// only the segments after segment `number`. Drops a record if there is no such segment.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             guard let later = segment(wanting: record, after: number, isOpen: false) else { continue }
@@ -28,9 +28,8 @@ extension Log {
 
     /// Finds the damaged segment in which a record from a peer belongs.
     ///
-    /// If the record has an index entry that is marked as damaged, that entry names the segment. Otherwise, the method
-    /// picks the first damaged segment that may have contained the record. This search skips the segment numbers up to
-    /// `last`.
+    /// If the record's index entry is marked as damaged, that entry names the segment. Otherwise, the method searches
+    /// the damaged segments with numbers above `last`, and picks the first that may have contained the record.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -175,8 +174,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // Each restored record needs a free sequence number, and this damaged part of the segment may have too few.
-            // So start with the records that cannot go into a later part.
+            // Each restored record needs an unused sequence number. This damaged part of the segment may not have
+            // enough numbers for all candidates. So give priority to the records that cannot be placed in a later part.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -261,8 +260,8 @@ extension Log {
         }
     }
 
-    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if it still lacks
-    /// records that an unreachable node may have.
+    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if records are still
+    /// missing from it, and an unreachable node may have those records.
     private mutating func keepUnavailable(
         _ damage: Repairs.Damage, of number: UInt32, _ holes: [(after: UInt64, before: UInt64)]
     ) {
@@ -286,8 +285,8 @@ extension Log {
     }
 }
 
-/// A record that a peer has resent may fit into several damaged byte ranges of the log. This type identifies the last
-/// of these ranges. `part` is the index of the range within `segment`.
+/// When a peer resends a lost record, the log may not know which of several damaged byte ranges held it. This type
+/// identifies the last of the candidate ranges. `part` is the index of that range within `segment`.
 private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int

@@ -25,7 +25,7 @@ struct Repairs: Sendable {
             foundBytes += cost
         }
 
-        /// Stores the peers' answer for a range of journal positions.
+        /// Records the outcome of asking the peers for a range of missing records.
         mutating func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
             for index in missingRuns.indices where missingRuns[index].run == run {
                 missingRuns[index].state = outcome == .answered ? .answered : .unavailable

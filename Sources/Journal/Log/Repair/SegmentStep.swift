@@ -36,8 +36,8 @@ struct SegmentStep {
                     // The bytes at the end of this read look damaged, but they may just be the first part of a batch
                     // header. So the next step reads them again.
                     next = max(range.lowerBound, end - SegmentFormat.batchHeaderSize + 1)
-                    // A step trusts a header at its first byte, without checking the salt. So never start at something
-                    // that looks like a header in the middle of the damage.
+                    // If a step starts at a batch header, it trusts that header without checking its salt. But a header
+                    // inside a damaged range could be forged. So if `next` points at one, start a byte earlier.
                     if next > range.lowerBound,
                         window.integer(at: next - position, as: UInt32.self) == SegmentFormat.batchMagic
                     {

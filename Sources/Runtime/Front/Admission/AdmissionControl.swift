@@ -24,8 +24,9 @@ final class AdmissionControl: Sendable {
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
     ///
-    /// Up to `connectionMargin` connections over a connection limit still get a permit, so that the node can send them
-    /// an error response. Beyond that, this method returns nil, and the caller must close the connection at once.
+    /// A connection limit may be exceeded by up to `connectionMargin`. These extra connections get a permit, so that
+    /// the node can send them an error response. Beyond the margin, this method returns nil, and the caller must close
+    /// the connection at once.
     func accept(_ peer: NetworkAddress?) -> ConnectionPermit? {
         let address = peer.flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()

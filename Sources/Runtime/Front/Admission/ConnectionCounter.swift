@@ -46,8 +46,8 @@ final class ConnectionPermit: Sendable {
         self.address = address
     }
 
-    /// Counts the connection towards the limit of the address `client`, unless this permit already has an address.
-    /// Returns the permit to use from now on.
+    /// Counts the connection towards the per-address limit of `client`, and returns a permit that replaces this one.
+    /// Returns this permit unchanged if `client` is nil or the connection already counts towards an address.
     func countingTowards(_ client: NetworkAddress?) -> ConnectionPermit {
         guard address == nil, let client else { return self }
         _ = counter.enter(client)

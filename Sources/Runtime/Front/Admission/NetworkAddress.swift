@@ -20,7 +20,8 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
     package init?(_ text: String) {
         var four = in_addr()
         var six = in6_addr()
-        // Passing a short string directly to a C function would copy it to the heap.
+        // Use `withCString` to avoid an allocation. Swift copies a short string to the heap if you pass it directly to
+        // a C function.
         if text.withCString({ inet_pton(AF_INET, $0, &four) }) == 1 {
             self.init(four)
         } else if text.withCString({ inet_pton(AF_INET6, $0, &six) }) == 1 {

@@ -25,8 +25,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // Too many clients are waiting, so the next free retry time is more than `longestDelay` away. Cap
-            // `promised` at that limit, and give this client a random delay within the limit.
+            // So many clients are waiting that this one would have to wait longer than `longestDelay`. Give it a random
+            // delay up to that limit instead, and keep `promised` from growing further.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }

@@ -22,8 +22,8 @@ package struct BufferGuard {
     /// How long a ``MemoryEmergency`` lasts if memory use stays high. This is long enough for the ``MemoryGuard`` to
     /// act.
     package static let emergencyLength: Duration = .seconds(1)
-    /// How long after its start an emergency may be extended. Without this limit, a node whose topics fill the memory
-    /// would stay in an emergency for ever.
+    /// A memory emergency is extended while memory use stays too high, but only until the emergency is this old.
+    /// Without this limit, the emergency would never end if the node's topics filled the memory.
     private static let extensionLimit: Duration = .seconds(10)
     /// Measuring the heap is slow, so a measurement is reused for this long, unless the resident memory changes.
     private static let heapInterval: Duration = .milliseconds(100)
@@ -38,10 +38,11 @@ package struct BufferGuard {
     private var uncountedBytes = 0
     private var emergency: MemoryEmergency
     private var emergencyEnd = MonotonicTime.zero
-    /// The time after which the latest emergency is no longer extended.
+    /// Until this time, the emergency is extended as long as resident memory stays above `emergency.ceiling`.
     private var extensionEnd = MonotonicTime.zero
     private var unmeasuredBytes = 0
-    /// Whether the emergency was critical at the last measurement. Use it only during an emergency.
+    /// Whether the memory shortage was critical at the last measurement. This value is valid only during a
+    /// ``MemoryEmergency``.
     package private(set) var isCritical = false
 
     /// - Parameters:
@@ -80,12 +81,14 @@ package struct BufferGuard {
     /// ``MemoryGuard`` measures in the same way.
     private mutating func usedBytes(resident: Int, at now: MonotonicTime) -> Int {
         guard resident > emergency.threshold else {
-            // The allocator may have returned its free memory, so `uncountedBytes` is out of date.
+            // The allocator may have returned its free memory to the system, which would make `uncountedBytes` too
+            // high. Measure the heap again the next time that memory use exceeds the threshold.
             nextHeapMeasurement = .zero
             return resident
         }
-        // Measure the heap early if the resident memory has changed a lot. If it has grown, the allocator has probably
-        // used up its free memory, so `uncountedBytes` is too high.
+        // Measure the heap ahead of schedule if the resident memory has changed a lot. `uncountedBytes` estimates the
+        // allocator's free memory. If the process has grown, that memory is probably used up, and the estimate is too
+        // high.
         if now >= nextHeapMeasurement || abs(resident - earlierResident) > residentTolerance {
             earlierResident = resident
             nextHeapMeasurement = now + Self.heapInterval

@@ -80,12 +80,12 @@ package enum EvictionOrder {
     }
 }
 
-/// Detects a memory emergency. In an emergency, the node closes large connections even if they do not seem to be the
-/// cause of the shortage.
+/// Detects a memory emergency. In an emergency, the node closes connections that use a lot of memory, even if they do
+/// not seem to have caused the shortage.
 ///
-/// An emergency begins when memory use exceeds the limit by an eighth. Memory use may stay that high after the
-/// connections are closed, for example if topics fill the memory. The node should not keep closing connections in vain,
-/// so the next emergency begins only if memory use grows again.
+/// An emergency begins when memory use exceeds the limit by an eighth. Closing connections does not always help, for
+/// example if topics take up most of the memory. To avoid closing more and more connections for nothing, the node
+/// starts another emergency only if memory use grows again.
 package struct MemoryEmergency {
     private let limit: Int
     /// The lowest memory use, in bytes, since the previous ``MemoryEmergency`` began; 0 if there has not been one yet.
@@ -96,15 +96,14 @@ package struct MemoryEmergency {
     /// The memory limit plus an eighth, in bytes. A memory emergency can begin only if the process uses more than this.
     var threshold: Int { limit + limit / 8 }
 
-    /// The memory limit plus three sixteenths, in bytes. Above this level, an emergency is *critical*, because the
-    /// node's container is nearly full. By default, the container has only a third more memory than the limit.
+    /// About 119% (19/16) of the memory limit, in bytes. Above this level, an emergency is *critical*, because the
+    /// node's container is nearly full. By default, the container's size is 133% of the limit.
     var criticalLevel: Int { threshold + limit / 16 }
 
     /// The memory limit plus a quarter, in bytes. Above this much resident memory, the system may soon kill the node.
     var ceiling: Int { limit + limit / 4 }
 
-    /// Takes a new measurement of the process's memory use, in bytes. Returns true if that measurement starts a new
-    /// emergency.
+    /// Records that the process now uses `used` bytes of memory. Returns true if a new emergency starts as a result.
     package mutating func isReached(at used: Int) -> Bool {
         lowest = min(lowest, used)
         guard used > threshold, used > lowest + limit / 32 else { return false }

@@ -54,16 +54,17 @@ struct EvictionRound {
         guard isComplete else {
             return chooseByGrowth(among: entries.filter { responsiveLoops.contains($0.loop) }, used: used)
         }
-        // Some loops may have sent their estimates at the start of the round. So ignore any growth in memory use since
-        // then. The next round handles that growth.
+        // The loops' memory estimates may date from the start of the round, and then do not show who caused any later
+        // growth. So cap `used` at its value from the start. The next round handles the growth.
         let chosen = EvictionOrder.choose(
             among: entries.map(\.candidate.memory), used: min(used, usedAtStart), limit: limit,
             isEmergency: isEmergency && used > MemoryEmergency(limit: limit).threshold)
         return chosen.map { entries[$0] }
     }
 
-    /// Chooses the connections to close by how much their memory use has grown during this round. Returns none until
-    /// the growth exceeds an eighth of the memory limit, both for the node and for `entries` as a whole.
+    /// Chooses which connections to close, based on how much their memory use has grown during this round. The result
+    /// is empty unless the node's memory use has grown by more than an eighth of the limit. The combined memory use of
+    /// `entries` must have grown that much too.
     private func chooseByGrowth(among entries: [Entry], used: Int) -> [Entry] {
         guard hasGrown(to: used) else { return [] }
         let excess = used - usedAtStart - allowance

@@ -8,7 +8,7 @@ import WebSocket
 enum EvictionTarget: Sendable {
     /// A connection with a session.
     case client(ConnectionID)
-    /// A connection that had a channel but no session when the ``MemoryGuard`` chose it.
+    /// A connection that had a NIO channel, but no session, when the ``MemoryGuard`` decided to close it.
     case channel(any Channel)
     /// A connection that had not sent its first request when it was chosen.
     case socket(NIOLoopBound<BareSocket>)
@@ -18,7 +18,7 @@ enum EvictionTarget: Sendable {
 
 /// An ``EvictionTarget`` and its estimated memory.
 struct EvictionCandidate: Sendable {
-    /// Identifies the same connection or HTTP call in a later estimate.
+    /// Identifies the connection or HTTP call. The id stays the same from one memory estimate to the next.
     let id: ObjectIdentifier
     let target: EvictionTarget
     let memory: ConnectionMemory
@@ -92,8 +92,10 @@ extension FrontLoop {
         }
         guard rest.isEmpty else { return pause.then { [rest] in self.evict(rest, then: done) } }
         // Free the memory before `done` reports back to the `MemoryGuard`. Otherwise, the guard would close more
-        // connections than necessary. Free it without pausing: the guard ignores this loop until `done` is called, so
-        // the loop's clients could fill the memory during a pause.
+        // connections than necessary.
+        //
+        // Do not serve clients in between. The guard ignores this loop until `done` is called, so it could not stop
+        // those clients from filling the memory.
         freeClosedSessions()
         done()
     }
@@ -124,7 +126,7 @@ extension FrontLoop {
         evict(client)
     }
 
-    /// Closes an HTTP or TLS connection if it holds more input than the node has memory for.
+    /// Closes an HTTP or TLS connection if the node does not have enough memory for the connection's buffered input.
     func checkMemory(afterReadingFrom channel: any Channel, holding byteCount: Int, unfinished: Int) {
         if channel.isActive, mustRefuseInput(holding: byteCount, unfinished: unfinished) { evict(channel) }
     }

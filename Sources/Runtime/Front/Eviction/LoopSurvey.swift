@@ -21,7 +21,7 @@ struct LoopSurvey {
     private var unanswered: [Int]
     private var answers: [Int: [EvictionCandidate]] = [:]
     private var releaseEnd = MonotonicTime.zero
-    /// Whether the guard was told to stop. No method waits after that.
+    /// Whether the ``MemoryGuard`` was told to stop. If true, the methods of this type return without waiting.
     private(set) var isStopped = false
 
     init(ports: [FrontPort], mailbox: DiskMailbox<Event>) {
@@ -49,7 +49,8 @@ struct LoopSurvey {
         return answers
     }
 
-    /// Forgets the late answers that ``estimate()`` has not returned yet.
+    /// Discards the answers that arrived after the timeout, so that the next call of ``estimate()`` does not return
+    /// them.
     mutating func discardAnswers() { answers = [:] }
 
     /// Tells the loops to close the chosen connections. A blocked loop closes them when it runs again.

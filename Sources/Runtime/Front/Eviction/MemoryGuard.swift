@@ -23,8 +23,8 @@ package struct MemoryGuard: Sendable {
         fileprivate let inUse: @Sendable () -> Int
 
         /// - Parameters:
-        ///   - resident: returns the resident memory. It must be fast.
-        ///   - inUse: returns the resident memory without the free memory that the allocator keeps. It may be slow.
+        ///   - resident: a fast function that returns the resident memory.
+        ///   - inUse: returns the resident memory minus the allocator's unused memory. This function may be slow.
         package init(resident: @escaping @Sendable () -> Int, inUse: @escaping @Sendable () -> Int) {
             (self.resident, self.inUse) = (resident, inUse)
         }
@@ -78,7 +78,8 @@ private struct MemoryWatch {
     /// The shortest and the longest time between two measurements of memory use, in milliseconds.
     private static let intervals = 50...2_000
     private static let warningInterval: Duration = .seconds(60)
-    /// How long the guard tries to end a critical emergency by closing connections, before the node refuses messages.
+    /// How long memory use may stay at the critical level before the node refuses messages. During this time, the guard
+    /// tries to free memory by closing connections.
     private static let evictionTime: Duration = .seconds(1)
 
     private let limit: Int
@@ -119,8 +120,8 @@ private struct MemoryWatch {
                 endShortage()
             } else {
                 let start = LinkClock.now()
-                // If there is nothing to close, memory use may stay high and this expensive check will keep repeating.
-                // Sleep long enough that the checks take at most a tenth of the time.
+                // If no connection can be closed, memory use may stay high, and the expensive `reduceMemory()` runs
+                // again and again. Sleep at least ten times as long as the call took, to limit its CPU use.
                 if !reduceMemory() { pause = max(pause, (LinkClock.now() - start) * 10) }
             }
             loops.sleep(for: pause)
@@ -134,9 +135,9 @@ private struct MemoryWatch {
         pressure = .normal
     }
 
-    /// Sets the pressure of a node that is above its limit.
+    /// Updates `pressure`, which decides which writes the node refuses. Called while the node is over its memory limit.
     ///
-    /// - Parameter mayEvict: whether closing connections may still free enough memory.
+    /// - Parameter mayEvict: true if the node might still free enough memory by closing connections.
     private mutating func updatePressure(used: Int, mayEvict: Bool) {
         let now = LinkClock.now()
         criticalSince = used > emergency.criticalLevel ? criticalSince ?? now : nil
@@ -168,8 +169,8 @@ private struct MemoryWatch {
         if openRound == nil {
             loops.discardAnswers()
         } else if !round.hasGrown(to: used), !round.missingLoops.contains(where: loops.isIdle) {
-            // The loops that have not answered are still busy, and memory use has grown little. Keep waiting. Asking
-            // for new estimates would only slow down the other loops.
+            // Some loops are still too busy to send their memory estimates. Memory use has barely grown, so keep
+            // waiting for them. Asking for new estimates would only slow down the other loops.
             return true
         }
         round.add(loops.estimate())

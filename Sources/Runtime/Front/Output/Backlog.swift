@@ -92,8 +92,8 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // Pass this notice to the protocol adapter now, instead of queuing it. While it was queued, the client
-            // could subscribe again, and the adapter would then apply the old notice to the new subscription. The
+            // Pass this notice to the protocol adapter now. If the notice waited in the backlog, the client could
+            // subscribe again in the meantime, and the adapter would apply the old notice to the new subscription. The
             // client still gets everything in order, because the adapter's output goes to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
@@ -122,9 +122,9 @@ extension ClientConnection {
     /// messages. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // The client must not receive messages that are newer than the dropped ones. Otherwise its cursor would move
-        // past the dropped messages, and it would never get them. Newer messages may be waiting in a batch that several
-        // connections share. Move them into the backlog, so that they are dropped too.
+        // Newer messages for this client may be waiting in a batch that several connections share. Move them into the
+        // backlog, so that they are dropped too. If the client received a newer message, its cursor would move past the
+        // dropped messages, and it would never get those.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

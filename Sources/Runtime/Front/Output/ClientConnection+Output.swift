@@ -7,7 +7,8 @@ extension ClientConnection {
     /// Unsent bytes, in this connection's queue and in the channel.
     var queuedBytes: Int { outbound.queuedBytes + (transport?.bufferedBytes ?? 0) }
 
-    /// Writes frames outside of a batch. Set `isShared` if other connections get the same buffer.
+    /// Writes frames to this connection's own queue, instead of to a shared batch. Set `isShared` if the caller also
+    /// passes the same buffer to other connections.
     func write(_ bytes: WireBytes, frames: Int = 1, isShared: Bool = false) {
         guard stage == .open, let connection else { return }
         loop.excludeFromBatch(connection)
@@ -31,8 +32,8 @@ extension ClientConnection {
     func canExtendLastBuffer(by count: Int) -> Bool {
         guard stage == .open, let connection, backlog == nil, !isCongested, outbound.hasRoomInLastBuffer(for: count)
         else { return false }
-        // If the connection is waiting for a shared batch, a frame added to the last buffer would overtake the batch's
-        // older frames.
+        // Older frames for this connection may still be waiting in a batch that it shares with other subscribers. In
+        // that case, do not extend the buffer, or the new frame would be sent before the older ones.
         return loop.batches[awaitedBy: connection] == nil
     }
 

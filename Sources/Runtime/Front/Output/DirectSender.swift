@@ -35,12 +35,12 @@ final class DirectSender {
 
     /// Sends a batch of frames to the connections on a subscriber list. This is the inner loop of fan-out.
     ///
-    /// Skips connections that do not use the encoding `form`, or that are not waiting for this batch. Marks all others
-    /// in `batches` as no longer waiting.
+    /// A connection is included only if it uses the encoding `form` and is waiting for this batch. The method records
+    /// in `batches` that the connection is no longer waiting.
     ///
     /// - Returns: `sent` is the number of connections whose sockets accepted all bytes. `rest` lists the connections
-    ///   that still need some or all of the bytes. Each has a ``DirectSendOutcome``, or nil if it does not allow direct
-    ///   sends.
+    ///   that still need some or all of the bytes, each with its ``DirectSendOutcome``. The outcome is nil if the
+    ///   connection does not allow direct sends.
     func send(
         _ bytes: UnsafeRawBufferPointer, to members: Hub.List, of list: ListID, in form: WireForm.Index,
         batches: inout SharedBatches

@@ -4,8 +4,8 @@ import DequeModule
 struct FlushQueue {
     /// Whether the next flush is already scheduled.
     private(set) var isScheduled = false
-    /// Holds each connection at most once. Like the loop's other tables of connections, this queue never frees its
-    /// unused capacity.
+    /// The connections that are waiting for a flush. Each is listed at most once. The queue keeps its capacity when it
+    /// empties, as the loop's other collections of connections do.
     private var connections = Deque<ClientConnection>()
 
     mutating func append(_ connection: ClientConnection) { connections.append(connection) }

@@ -20,8 +20,8 @@ struct SharedBatches {
     private var opened = Deque<ListID>()
     /// Empty batches for reuse.
     private var spare: [SharedBatch] = []
-    /// For each connection, the subscriber list whose batch the connection will receive at the next flush; nil if there
-    /// is none.
+    /// Which batch each connection will receive at the next flush; nil for none. A batch is identified by the id of its
+    /// subscriber list.
     private var awaited: [ListID?] = []
 
     /// The unsent batch of a subscriber list; nil if the list has none.
@@ -80,7 +80,8 @@ final class SharedBatch {
     /// The concatenated frames of the first encoding. Usually all subscribers on a list use the same encoding, so the
     /// array `others` need not be allocated.
     private var first: (form: WireForm.Index, bytes: WireBytes)?
-    /// The concatenated frames for each other encoding; nil if no connection uses that encoding.
+    /// The concatenated frames of the remaining encodings, indexed by ``WireForm/Index``. An element is nil if no
+    /// connection uses that encoding.
     private var others: [WireBytes?] = []
     /// The subscribers that do not get this batch. They get each frame through their own queues instead.
     private(set) var excluded: Set<ConnectionID> = []

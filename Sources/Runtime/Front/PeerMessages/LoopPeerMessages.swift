@@ -22,7 +22,8 @@ final class LoopPeerMessages {
         confirmOutgoingPayloads(on: loop)
     }
 
-    /// Asks the control plane to confirm that it has handled this loop's messages, if enough of them are unconfirmed.
+    /// Once enough outgoing data is unconfirmed, asks the control plane to confirm that it has handled the messages
+    /// from this loop.
     private func confirmOutgoingPayloads(on loop: FrontLoop) {
         guard outgoingPayloads.startConfirmationIfDue() else { return }
         loop.services.afterSending { [port = loop.port] in
@@ -54,12 +55,13 @@ final class LoopPeerMessages {
 
     // MARK: Receiving
 
-    /// Passes a message to the shard, once the shard has the records that the message depends on.
+    /// Passes a message to the shard. If the message depends on records that the shard does not have yet, it first
+    /// waits in ``WaitingInputs``.
     ///
     /// - Parameters:
     ///   - hasOwnLimit: true if the message already counts towards a limit of ``RequestBacklog``.
-    ///   - release: subtracts the message from ``RequestBacklog`` and ``PayloadBudget``. It is called only when the
-    ///     wait is over, so a message in ``WaitingInputs`` still counts towards both limits.
+    ///   - release: frees the message's share of ``RequestBacklog`` and ``PayloadBudget``. It is called after the wait,
+    ///     so a waiting message still counts towards both limits.
     func deliver(_ message: PeerMessage, hasOwnLimit: Bool = false, on loop: FrontLoop, release: @escaping () -> Void) {
         loop.deliverIfPolling()
         if case .webhooksDone(let fingerprints) = message {

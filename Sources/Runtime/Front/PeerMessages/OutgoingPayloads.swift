@@ -21,8 +21,8 @@ package struct OutgoingPayloads {
         /// The lane's limit in bytes. The limit for large messages, 32 MiB, is more than a node's send queue can hold.
         var byteLimit: Int { isForSmallRequests ? 16 << 20 : 32 << 20 }
 
-        /// This lane also refuses messages once all lanes together hold this many bytes. The limit is 16 MiB higher for
-        /// small requests, so that other messages cannot crowd them out.
+        /// A second limit, on the bytes in all lanes together. Once it is reached, this lane refuses messages. Lanes
+        /// for small requests get an extra 16 MiB, so that other messages cannot crowd out those requests.
         var totalByteLimit: Int { isForSmallRequests ? 80 << 20 : 64 << 20 }
 
         init(for message: PeerMessage, to node: NodeID) {
@@ -53,14 +53,16 @@ package struct OutgoingPayloads {
     /// The approximate size of an encoded message without its payload.
     private static let overhead = 256
 
-    /// The size of the messages that the control plane may not have handled yet.
+    /// The size of the messages that this loop has passed to the control plane. A message counts until the control
+    /// plane confirms that it has handled the message.
     private var bytes: [Lane: Int] = [:]
     /// The sum of `bytes`.
     private var totalBytes = 0
-    /// The value of `bytes` when the loop asked the control plane to confirm that it has handled all messages so far.
-    /// Nil if no confirmation is pending.
+    /// A copy of `bytes`, taken when the loop asked the control plane for a confirmation; nil if no confirmation is
+    /// pending. The confirmation means that the control plane has handled all the messages counted here.
     private var confirmingBytes: [Lane: Int]?
-    /// For each group member, how many of its messages were refused and must still be returned to the group.
+    /// For each group member, the number of deliveries that ``admit(_:to:)`` has refused. A delivery counts until the
+    /// event loop has returned it to the group.
     private var refusedCounts: [Member: Int] = [:]
 
     package init() {}

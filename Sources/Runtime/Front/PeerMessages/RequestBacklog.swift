@@ -37,8 +37,9 @@ package final class RequestBacklog: Sendable {
     private let groupMessageCount = Atomic(0)
     private let ackTimeoutCount = Atomic(0)
     private let otherCount = Atomic(0)
-    /// The answers that have lost a reply because the backlog was full. One error is queued for each such answer. The
-    /// set needs no size limit, because the number of the loop's pending requests is already limited.
+    /// An answer to a request consists of one or more replies. This set holds the answers from which a reply was
+    /// dropped because the backlog was full, so that only one error is queued per answer. The limit on the loop's
+    /// pending requests also bounds this set.
     private let failedAnswers = Mutex<Set<Answer>>([])
 
     package init(limit: Int = 65_536) { self.limit = limit }
@@ -58,10 +59,11 @@ package final class RequestBacklog: Sendable {
     package enum Outcome: Sendable {
         /// Queue the message. The loop must call ``RequestBacklog/release(_:)`` when it handles the message.
         case counted(as: Kind)
-        /// Queue the message. The limit does not apply to its kind.
+        /// Queue the message. This kind of message does not count towards the backlog's limit.
         case exempt
         case dropped
-        /// Queue this error instead of the reply. The loop must pass it to ``RequestBacklog/release(failure:)``.
+        /// The backlog has no room for the reply, so queue this error message in its place. The event loop must later
+        /// pass the error to ``RequestBacklog/release(failure:)``.
         case replaced(by: PeerMessage)
         /// Do not queue the group message. Send `answer` to the loop that runs the group.
         case declined(answer: PeerMessage, node: NodeID, loop: Int)
@@ -100,7 +102,7 @@ package final class RequestBacklog: Sendable {
         return false
     }
 
-    /// Changes the count of one kind, and returns the new count.
+    /// Adds `change` to the counter for `kind`, and returns the new value.
     private func add(_ change: Int, to kind: Kind) -> Int {
         switch kind {
         case .part: partCount.add(change, ordering: .relaxed).newValue

@@ -6,10 +6,11 @@ import Model
 final class LoopPresence {
     private var inbox = PresenceInbox()
 
-    /// Queues events from any node.
+    /// Queues presence events from this node or from a peer. The events first wait until this loop has applied earlier
+    /// topic changes.
     ///
-    /// - Parameter sequence: the node's last local sequence number when the events were sent to this loop. The events
-    ///   do not wait for later records.
+    /// - Parameter sequence: the node's last local sequence number when the events were sent to this loop. Topic
+    ///   changes after this number do not delay the events.
     func eventsArrived(_ events: [PresenceEvent], sentAt sequence: UInt64 = .max, on loop: FrontLoop) {
         loop.webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
         let bytes = events.reduce(0) { $0 + $1.entry.state.count }
@@ -24,8 +25,8 @@ final class LoopPresence {
         processInbox(on: loop)
     }
 
-    /// Sends a notice later, so that the loop can pause between such notices. If the session ends first, the notice is
-    /// dropped.
+    /// Queues a notice instead of sending it now. This lets the loop pause while it works through many notices. The
+    /// notice is dropped if the session ends before it is sent.
     func postpone(_ notice: Notice, for session: ConnectionID, on loop: FrontLoop) {
         // Schedule `processInbox` to send the notice. If the notice came from a timer, `processInbox` may not be
         // running at the moment.

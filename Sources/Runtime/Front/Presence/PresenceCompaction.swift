@@ -42,9 +42,9 @@ struct PresenceCompaction {
         return event
     }
 
-    /// If a user arrives and then departs, hides both changes from clients that see users instead of connections, such
-    /// as Pusher clients. The two events can belong to different connections, so both stay in the queue. Only their
-    /// `isNewUser` and `departedUser` are cleared.
+    /// Cancels out a user's arrival and later departure, by clearing `isNewUser` and `departedUser` in the two events.
+    /// Clients that track users, such as Pusher clients, then see neither change. The events themselves stay in the
+    /// queue, because they can be about two different connections.
     private mutating func cancelUserChanges() {
         var arrivals: [TopicName: [String: Int]] = [:]
         for position in items.indices {
@@ -72,8 +72,9 @@ struct PresenceCompaction {
             let member = Member(node: change.nodeID, connection: change.key.connection)
             let pending = members[topic]?.removeValue(forKey: member)
             if let update = pending?.update { items[update] = nil }
-            // Keep an event that reports a user's arrival or departure (unless `cancelUserChanges` has cleared that
-            // report). Also keep the same member's earlier join event.
+            // Keep the event if it reports that a user's first connection joined or last connection left. In that case,
+            // keep the member's earlier join event too. `cancelUserChanges` has already cleared the reports that cancel
+            // out.
             guard !change.isNewUser, change.departedUser == nil else { continue }
             switch change.what {
             case .joined: members[topic, default: [:]][member] = Pending(join: position)
@@ -89,8 +90,8 @@ struct PresenceCompaction {
     }
 
     /// Corrects the member count in each remaining event, by subtracting the members whose events were removed. The
-    /// count matters because it decides what clients receive: the event itself in a small topic, but only the number of
-    /// members in a large one.
+    /// count decides what clients receive. If a topic has few members, clients get the event itself. If it has many,
+    /// they get only the count.
     private mutating func correctMemberCounts() {
         var hidden: [TopicName: Int] = [:]
         for position in items.indices {

@@ -24,7 +24,8 @@ package struct PresenceInbox {
     private static let portion = 4_096
     /// A queue with fewer items than this is never compacted, so clients get every event.
     private static let compactionThreshold = 4_096
-    /// The queue is full at this size. Each item counts as one, and so does each member in a list.
+    /// The queue is full at this size. The size is the number of queued items, plus the number of members in all queued
+    /// member lists.
     private static let limit = 50_000
 
     private var items = Deque<Item>()
@@ -39,9 +40,10 @@ package struct PresenceInbox {
 
     package init() {}
 
-    /// Whether the loop may look up more member lists. If the queue is full, the loop must first send all lists that
-    /// are already queued. Lists are limited because they use memory, and because a join and a leave cannot cancel each
-    /// other while a list is queued between them.
+    /// Whether the loop may look up more member lists. If the queue is full, the loop must first send all queued lists.
+    ///
+    /// Lists are limited because they use memory, and because they keep the queue from shrinking. Normally, a member's
+    /// queued join and leave events cancel out. If a list is queued between them, both must stay.
     package var hasRoomForLists: Bool { listCount == 0 || items.count + listedMembers < Self.limit }
 
     package mutating func append(_ item: Item) {

@@ -11,7 +11,7 @@ final class LoopReads {
     /// Pages of messages from the log that are waiting to be passed to the shard. ``ServiceQueues`` limits their total
     /// size.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
-    /// Whether a task that passes the waiting `pages` to the shard is already scheduled.
+    /// Whether a task has already been scheduled to pass `pages` to the shard.
     private var arePagesDue = false
 
     /// - Parameter memory: the loop's share of `limits.memory-bytes`; nil if there is no limit.

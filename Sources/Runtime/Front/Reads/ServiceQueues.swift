@@ -6,7 +6,8 @@ import DequeModule
 package struct ServiceQueues {
     /// The maximum number of log reads in flight is within this range. It depends on the memory.
     private static let readLimits = 16...256
-    /// The loop may run one read for each 8 MiB of its memory. A page has about 1 MiB, so the pages use an eighth.
+    /// The event loop may run one concurrent log read for each 8 MiB of its memory. A read returns about 1 MiB, so the
+    /// results use about an eighth of that memory.
     private static let memoryPerRead = 8 << 20
     /// The maximum number of topic descriptions that are looked up at the same time. Lookups of presence lists have
     /// their own limit of the same size.
@@ -45,8 +46,8 @@ package struct ServiceQueues {
 
     /// Starts a job at once if the limit on running jobs allows it. Otherwise, queues the job.
     ///
-    /// A consumer needs only its latest read. So a job for a consumer replaces the one that is waiting for the same
-    /// session.
+    /// A consumer needs only the result of its latest read. So a consumer's new job replaces its previous job, if that
+    /// job is still queued.
     ///
     /// - Parameter root: the main session of the connection that `session` belongs to.
     /// - Returns: the id of the replaced job, which will never start.
@@ -84,8 +85,9 @@ package struct ServiceQueues {
         return ids
     }
 
-    /// Stops counting slow log reads toward the limit on concurrent reads, so that new reads can start. Call this
-    /// method at regular intervals. A read can be slow because it waits for the repair of a damaged part of the log.
+    /// Lets new log reads start even though slow ones are still running: the slow reads no longer count towards the
+    /// concurrency limit. Call this method regularly. A read is slow when, for example, it waits for a damaged part of
+    /// the log to be repaired.
     mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
 }
 

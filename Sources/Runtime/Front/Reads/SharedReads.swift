@@ -8,7 +8,7 @@ import Model
 package struct SharedReads {
     /// For each topic, the newest read in progress.
     private var newest: [TopicName: (id: ReadID, read: TopicRead)] = [:]
-    /// For each read in progress, the later reads that wait for its result.
+    /// Maps each running read to the identical reads that were requested later and will share its result.
     private var joined: [ReadID: [ReadID]] = [:]
 
     package init() {}
@@ -17,8 +17,8 @@ package struct SharedReads {
     ///
     /// - Returns: true if an equal read is in progress. Then do not send this one.
     package mutating func join(_ id: ReadID, _ read: TopicRead) -> Bool {
-        // Share only `.following` reads, because they specify which records the result must include. Any other read
-        // could get outdated data from a read that started earlier.
+        // A read that joins an earlier read could miss the records that were written in between. Only `.following`
+        // reads are safe to share, because they specify which records the result must include.
         guard case .following = read.mode else { return false }
         guard let running = newest[read.topic], running.read == read else {
             newest[read.topic] = (id, read)

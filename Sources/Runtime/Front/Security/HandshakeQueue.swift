@@ -13,8 +13,8 @@ import DequeModule
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// Handshakes that the node has already answered have priority: they get this many steps for each step of a new
-    /// handshake. A handshake is *answered* once the node has sent anything to the client.
+    /// How many steps of answered handshakes the loop runs for each step of a new handshake. This gives answered
+    /// handshakes priority. A handshake is *answered* once the node has sent anything to the client.
     package static var answeredPerNew: Int { 3 }
 
     private var new = RoundRobin()

@@ -146,8 +146,10 @@ final class TLSThrottle: ChannelDuplexHandler {
         context.write(data, promise: promise)
     }
 
-    /// Passes the buffered input to TLS, and resumes reading from the socket. Returns the time that TLS has spent on
-    /// this connection and that the scheduler has not counted yet. That is the time for this input, plus ``debt``.
+    /// Passes the buffered input to TLS, and resumes reading from the socket.
+    ///
+    /// - Returns: the time that the scheduler must charge to this connection. It is the processing time of this input,
+    ///   plus the time of earlier slow reads (``debt``).
     fileprivate func runStep() -> Duration {
         isWaiting = false
         var time = debt

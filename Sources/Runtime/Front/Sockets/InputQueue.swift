@@ -7,8 +7,8 @@ import Model
 /// Every class gets the same share of time, and the connections within a class take turns. So a cheap request does not
 /// wait for thousands of costly ones, and costly ones still make progress.
 package struct InputQueue<Connection> {
-    /// The cost limit of the cheapest class. Each further class has twice the limit of the previous one, except that
-    /// the last class has no limit.
+    /// The highest processing time that still falls into the cheapest cost class. The limit doubles with each class (64
+    /// µs, 128 µs, and so on). The last class has no limit.
     private static var lowestCost: Duration { .microseconds(64) }
     private static var classCount: Int { 16 }
 

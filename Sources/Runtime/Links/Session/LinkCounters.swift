@@ -24,8 +24,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case malformed
     /// The data came from a peer process that has no session with this node. This happens after either side restarts.
     case staleBoot
-    /// A handshake message arrived late or was replayed. To show that its message is new, a peer repeats a value that
-    /// it received from this node. That value becomes invalid when this node restarts or a session ends.
+    /// A handshake message arrived late or was replayed: it echoes an outdated challenge value from this node. A
+    /// challenge value expires when this node restarts or a session ends.
     case staleEcho
     /// A handshake was refused, because the peer allows messages that are too large for this node to receive.
     case limitMismatch

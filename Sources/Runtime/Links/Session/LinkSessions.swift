@@ -209,8 +209,8 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // Unlike `forget`, this code can leave `defaultTicket` unchanged. The new session replaces the old one at
-            // once and has a new ticket. So nobody can replay the old session's handshake.
+            // `forget` changes the handshake challenge (`defaultTicket`), so that nobody can replay the old session's
+            // handshake. That is unnecessary here, because the new session starts at once and has its own challenge.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

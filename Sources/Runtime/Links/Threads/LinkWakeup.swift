@@ -16,7 +16,7 @@ package final class LinkWakeup: Sendable {
     /// Wakes the thread. If the thread is not sleeping, its next `poll(2)` returns at once.
     package func wake() {
         var one: UInt64 = 1
-        // This fails only if 2^64 − 2 wakeups are pending. The thread then wakes up anyway.
+        // Ignore errors. The write fails only if 2^64 − 2 wakeups are already pending, and those will wake the thread.
         _ = write(descriptor, &one, 8)
     }
 

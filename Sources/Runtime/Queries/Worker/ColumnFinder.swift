@@ -120,8 +120,8 @@ struct ColumnFinder {
         guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
         }
-        // One scan can look for several fields, so include the other missing names. Skip names that might not be fields
-        // at all, but aliases or columns of a subquery.
+        // One scan can look for several fields, so look for the other missing names too. Skip a name if it could be an
+        // alias or a subquery's column instead of a field.
         let isSought: (SQLStatement.Reference) -> Bool = { $0 == wanted || !$0.mayBeOther }
         let names = missing.filter(isSought)
         missing.removeAll(where: isSought)

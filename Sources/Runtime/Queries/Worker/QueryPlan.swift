@@ -145,15 +145,15 @@ final class QueryPlan {
         return columns
     }
 
-    /// Decides which column owns each top-level field name when a result row merges several whole messages, as in
-    /// `SELECT *` over a join. The first column that has a name keeps it. The stored names count towards the query's
-    /// memory limit.
+    /// Resolves clashes between top-level field names when a result row merges several whole messages, as in `SELECT *`
+    /// over a join. If two messages both have a field `id`, the message in the earlier column gets the name. The stored
+    /// names count towards the query's memory limit.
     private static func reserveNames(
         for columns: [QueryColumn], _ origins: [(table: Int, column: Int)?], _ tables: [TopicTable]
     ) throws(QueryStop) -> ReservedNames {
         var names = ReservedNames()
         var visited: Set<Int> = []
-        // The last column needs no reservation, because no column follows it.
+        // Skip the last column. A column reserves its names only to keep later columns from using them.
         for index in columns.indices.dropLast() where columns[index].role == .message {
             guard let origin = origins[index], visited.insert(origin.table).inserted else { continue }
             let (table, oldSize) = (tables[origin.table], names.memorySize)
@@ -168,9 +168,8 @@ final class QueryPlan {
     /// The current row's value in `column`. Restores the value's original type if SQLite lost the type while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query such as `UNION`, one column can mix values from several topics, so a value's original
-        // type is unknown. The exceptions are the two columns that `*` selects: the message and its key. In a compound
-        // query, restore the type only for those two.
+        // In a compound query such as `UNION`, restore the type only for the message and key columns, which `*`
+        // selects. Any other column can mix values from several topics, so a value's original type is unknown.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -159,12 +159,12 @@ struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
     static let bools = ColumnKinds(rawValue: 1)
-    /// The column has contained the number 0 or 1. After sorting, these numbers cannot be told apart from booleans,
-    /// because SQLite turns booleans into 0 and 1.
+    /// At least one value in the column was the number 0 or 1. After sorting, such a number can be mistaken for a
+    /// boolean, because SQLite turns booleans into 0 and 1.
     static let bits = ColumnKinds(rawValue: 2)
     static let containers = ColumnKinds(rawValue: 4)
-    /// The column has contained a string that starts with `{` or `[`. When SQLite sorts rows, it turns objects and
-    /// arrays into text, so they look the same as such a string.
+    /// At least one value in the column was a string that starts with `{` or `[`. After sorting, such a string can be
+    /// mistaken for an object or array, because SQLite turns objects and arrays into text.
     static let similarTexts = ColumnKinds(rawValue: 8)
 
     init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -199,7 +199,8 @@ struct ColumnKinds: OptionSet {
 }
 
 extension Partition {
-    /// The first 31 bits of the 64-bit FNV-1a hash of the partition's name (draft-eastlake-fnv).
+    /// The partition as a number: the top 31 bits of a hash of its name. The hash is 64-bit FNV-1a
+    /// (draft-eastlake-fnv).
     var number: Int64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         for byte in description.utf8 { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }

@@ -115,8 +115,8 @@ enum TopicModule {
         if let (constraintIndex, column) = lookup(info, topic) {
             info.pointee.aConstraintUsage[constraintIndex].argvIndex = 1
             info.pointee.idxNum = looksUp | column << 8
-            // A lookup is cheap, because the index is built only once. But a larger topic needs more memory for its
-            // index, so report a higher cost for larger topics.
+            // Tell SQLite's planner that a lookup is cheap, because the index is built only once. The cost still grows
+            // with the topic's size, to reflect the memory that the index needs.
             info.pointee.estimatedCost = 10 + rows * rows.squareRoot() / 1_000
             info.pointee.estimatedRows = sqlite3_int64(max(1, rows / 1_000))
             return SQLITE_OK
@@ -188,8 +188,8 @@ enum TopicModule {
         }
     }
 
-    /// Parses a time that has exactly the format of `_timestamp`. Other formats are rejected, because comparing them
-    /// with `_timestamp` as text would not give chronological order.
+    /// Parses a time; nil unless it has exactly the format of the `_timestamp` column. SQL compares times as text, and
+    /// text order matches time order only if both sides have the same format.
     private static func time(_ value: OpaquePointer?) -> WallTime? {
         guard case .text(let bytes) = Self.value(value) else { return nil }
         let text = String(decoding: bytes, as: UTF8.self)

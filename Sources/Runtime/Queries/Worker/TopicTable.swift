@@ -167,7 +167,8 @@ final class TopicTable {
         return fields
     }
 
-    /// Keeps the fields until the query ends. They count towards the query's memory limit.
+    /// Caches the fields found in the newest `count` messages. The cache lasts until the query ends, and counts towards
+    /// the query's memory limit.
     private func remember(_ fields: TopicFields, ofNewest count: Int) throws(QueryStop) {
         try reserveMemory(fields.memorySize - (known[count]?.memorySize ?? 0))
         known[count] = fields
