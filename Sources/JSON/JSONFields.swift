@@ -109,7 +109,7 @@ package struct JSONFields: RandomAccessCollection, Sendable {
     /// invalid, if a listed key occurs twice, or if any key contains an escape sequence.
     ///
     /// - Parameter scanValue: lets the caller scan a value itself. It gets the key's index in `names`, or nil for an
-    ///   unlisted key. If it returns false, this method scans the value.
+    ///   unlisted key. It must validate the value and return true, or return false to leave that to this method.
     @inline(__always)
     private static func find(
         _ names: [StaticString], _ scanner: inout JSONScanner, depth: Int, into positions: inout Positions,

@@ -45,8 +45,8 @@ package final class Consumers {
 
     /// Removes a consumer from this event loop.
     ///
-    /// - Parameter delay: used only if the consumer is the dispatcher of a group. After this delay, the loop reopens
-    ///   the dispatcher if it is still responsible for the group.
+    /// - Parameter delay: how long to wait before reopening a group's dispatcher; ignored for other consumers. The
+    ///   dispatcher is reopened only if this loop is still responsible for the group.
     package func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         noteChange()

@@ -788,8 +788,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Returns the offsets of the settled (acknowledged or abandoned) messages to save in a group's record. Includes
-    /// only the partitions that are assigned to this node.
+    /// Returns the offsets of the settled (acknowledged or abandoned) messages to save in a group's record. Covers the
+    /// partitions that this node dispatches, plus late acknowledgements in any partition.
     private func settledOffsets(of key: GroupKey, since record: GroupRecord) -> OffsetRanges {
         dispatchers[existing: key].settled(after: record.floor, except: deadLetters.letters(of: key)) {
             shares.includes($0, of: key) && !shares.hasReturned($0.origin)

@@ -14,7 +14,8 @@ final class PresenceHandler {
         presence = Presence(settings: context.settings, location: context.location)
     }
 
-    /// The number of presence entries for this loop's topic members, in total and for each user.
+    /// Counts the topic memberships of this loop's connections, in total and for each user. A connection that is a
+    /// member of three topics counts three times.
     var announcements: AnnouncementCounts<ConnectionID> { presence.counts }
 
     /// For each topic, how many subscriptions have the option ``OccupancyOptions/counted``, across all nodes.

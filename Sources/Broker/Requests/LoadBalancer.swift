@@ -127,7 +127,7 @@ private struct Ranks {
     private static let candidates = 100
 
     private var levels: [ArrivalList<String>] = []
-    /// A lower bound on the load of all sessions. The search for the least loaded session starts here.
+    /// No session has a load below this value. The search for the least loaded session starts at `levels[lowest]`.
     private var lowest = 0
 
     mutating func append(_ session: String, at load: Int) {

@@ -40,8 +40,8 @@ extension TopicRead {
 }
 
 extension SubscribeTask {
-    /// The task's estimated memory use in bytes, which stays constant. The estimate leaves out the message selector and
-    /// the cursors of a wildcard subscription, because those have their own limits.
+    /// The task's estimated memory use in bytes, which stays constant. The estimate never includes the message
+    /// selector. For a wildcard subscription, it also leaves out the cursors. Both have their own limits.
     var pendingBytes: Int {
         var bytes = filter.pendingBytes + reference.pendingBytes
         bytes += channel.identity?.state.count ?? 0

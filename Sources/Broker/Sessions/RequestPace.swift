@@ -29,7 +29,8 @@ struct RequestPace {
     enum Verdict: Equatable {
         case within
         /// The connection is over its rate limit. Stop reading from it until the given time, then call
-        /// ``RequestPace/release(at:)``. `beginsExcess` is true if it was within the limit before this request.
+        /// ``RequestPace/release(at:)``. `beginsExcess` is false if the previous hold ended less than
+        /// ``RequestPace/calm`` ago.
         case hold(until: MonotonicTime, beginsExcess: Bool)
     }
 

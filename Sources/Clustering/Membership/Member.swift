@@ -86,7 +86,7 @@ struct Precedence: Hashable, Comparable, Sendable {
 /// The state of a member. If two records have the same process and incarnation, the state with the higher raw value
 /// wins.
 package enum MemberState: UInt8, CaseIterable, Sendable {
-    /// The member is presumed to be running. No node has reported it as unresponsive.
+    /// The member is presumed to be running. It has not been suspected, or it has refuted the suspicion.
     case alive = 0
     /// The member did not answer a probe. It is declared dead unless it refutes the suspicion in time.
     case suspect = 1

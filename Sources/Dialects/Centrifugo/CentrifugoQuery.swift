@@ -81,8 +81,8 @@ struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// Where to start reading the history. `epoch` identifies the node process that issued the message number `offset`;
-    /// an empty `epoch` means this one. The result is nil if `epoch` is malformed.
+    /// Where to start reading the history; nil if `epoch` is malformed. `offset` is a message number, and `epoch`
+    /// identifies the process that assigned it. If `epoch` is empty, this node's own numbering is used.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

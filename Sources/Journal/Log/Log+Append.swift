@@ -48,8 +48,8 @@ extension Log {
     private mutating func writeBatch(_ writer: inout BatchWriter) throws(StorageError) -> UInt32 {
         let firstSequence = writer.frames[0].sequence
         try segments.cleanTail(in: storage)
-        // Start a new segment if the active one is full, or if it holds batches from an older build, which have no
-        // salt.
+        // Keep using the active segment if it is empty, or if it has both a salt and room for this batch. Otherwise
+        // start a new one. Segments written by older builds have no salt (see `BatchSalt`).
         var isNew = true
         if let active = segments.active,
             active.size == SegmentFormat.headerSize

@@ -1,7 +1,7 @@
 import Model
 
-/// Numbers every record that reaches this node. A new record gets a position in the journal, an offset in its topic, a
-/// timestamp and a local sequence number.
+/// Numbers every record that reaches this node. A new record gets a position in the journal, a timestamp and a local
+/// sequence number. A new message also gets an offset in its partition.
 ///
 /// The sequencer is not thread-safe, so the caller must hold a lock. The sequencer returns the numbered records in a
 /// batch. The caller must pass this batch to all event loops, the log thread and the control plane before it releases

@@ -55,7 +55,7 @@ package struct Base64URLEncoder {
         }
     }
 
-    /// Writes the remaining bits. Returns the number of characters written.
+    /// Writes the remaining bits. Returns the total number of characters written, including those from earlier calls.
     @inline(__always)
     package mutating func flush() -> Int {
         if held > 0 { write(bits << (6 - held)) }

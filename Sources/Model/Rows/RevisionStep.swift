@@ -23,10 +23,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // When the owner revokes access, the revision jumps to the next multiple of `ownerStep`, so that the owner's
-        // write wins. Another user could catch up with that jump by revoking access many times. To prevent this, a
-        // user's revocation adds only 1 once the revision is halfway to the next multiple. Covering the second half
-        // would take about 500 billion writes.
+        // The owner's revocation must win, so it jumps to the next multiple of `ownerStep`. Other users must not reach
+        // that multiple by revoking many times. So their revocations add `userStep` only until the revision is halfway
+        // there, and 1 after that. The second half would take about 500 billion writes.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

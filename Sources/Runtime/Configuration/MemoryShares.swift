@@ -5,7 +5,7 @@ import Journal
 /// that does not shrink the stored data. So each kind of data needs its own limit.
 ///
 /// Topics may use 1/3 of the memory, the log's index 1/4, table rows 1/8, message ids 1/8, and the names of deleted
-/// topics 1/32. Even if all shares are full, about 1/8 is left for connections.
+/// topics 1/32. Even if all shares are full, about 1/8 is left for everything else, including connections.
 ///
 /// The limits on stored consumers also depend on the memory, but consumers have no share of their own. They use memory
 /// that the other kinds leave free. The same goes for the messages that queue groups and consumer groups keep, and

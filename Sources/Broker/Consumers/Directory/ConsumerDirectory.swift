@@ -132,8 +132,8 @@ package struct ConsumerDirectory {
 
     // MARK: Rights
 
-    /// Stores a connection's new rights in its consumer's record. To open the consumer later, a client must have at
-    /// least these rights.
+    /// Stores a connection's new rights in its consumer's record. A client that opens the consumer later is checked
+    /// against these rights (see ``ConsumerRights/allowsOpening(_:)``).
     ///
     /// Does nothing in two cases:
     ///
@@ -152,11 +152,10 @@ package struct ConsumerDirectory {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
 
-    /// Whether the client must use a separate consumer (see `ConsumerRights.separateKey(for:)`) instead of the one that
-    /// it asked for.
+    /// Whether to redirect the client from the requested consumer to a substitute. A substitute is a separate consumer
+    /// for clients with fewer rights (see ``ConsumerRights/separateKey(for:)``).
     ///
-    /// This is the case if the client lacks the rights to open the requested consumer, or if the separate consumer
-    /// already exists.
+    /// True if the client may not open the requested consumer, or if the client's substitute already exists.
     private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
         -> Bool
     {

@@ -4,8 +4,8 @@ import Model
 /// An event loop's queue for the internal traffic of consumer groups, such as deliveries from a group's dispatcher to a
 /// member.
 ///
-/// Handling one entry can add another. So the loop regularly takes a break from this queue to check its sockets.
-/// Otherwise, the sockets would have to wait until all groups had delivered their backlogs.
+/// Handling an item can queue another one, so the queue may not empty until all groups have delivered their backlogs.
+/// The loop therefore pauses this work regularly to serve its sockets.
 ///
 /// A full queue does not lose published messages, because the dispatcher keeps each delivery until a member has
 /// completed it.

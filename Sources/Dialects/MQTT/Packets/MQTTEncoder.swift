@@ -79,7 +79,8 @@ struct MQTTEncoder {
 
     /// Encodes a PUBLISH without its payload.
     ///
-    /// - Parameter sharedPropertyBytes: the size of further properties that will follow the returned bytes.
+    /// - Parameter sharedPropertyBytes: how many bytes of MQTT 5 properties are sent between the result and the
+    ///   payload. The result omits these bytes, but its length fields count them.
     private func head(of publish: MQTTPacket.Publish, sharedPropertyBytes: Int, spareCapacity: Int) -> [UInt8] {
         var header = ByteWriter()
         header.mqttField(publish.topic.utf8)

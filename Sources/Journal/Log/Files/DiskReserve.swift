@@ -124,7 +124,8 @@ extension Log {
 }
 
 extension Record {
-    /// Whether the record helps to free disk space: it deletes a topic or changes its retention.
+    /// Whether the record might free disk space: it deletes a topic or changes a topic's settings. Any change of
+    /// settings counts, even one that leaves the retention as it is.
     package var makesRoom: Bool {
         switch body {
         case .topic(.destroyed), .topic(.changed): true

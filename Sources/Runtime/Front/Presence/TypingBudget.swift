@@ -40,8 +40,8 @@ package final class TypingBudget: Sendable {
     /// - Parameter limit: the size of the budget in bytes. The default is enough for about 15,000 typical events.
     package init(limit: Int = 4 << 20) { self.limit = limit }
 
-    /// Drops the typing events that do not fit into the budget, and returns the remaining events in their original
-    /// order.
+    /// Returns the events to queue for the loop, in their original order. Only typing events are ever dropped; see
+    /// ``TypingBudget`` for the rules.
     package func admit(_ events: [PresenceEvent]) -> [PresenceEvent] {
         guard events.contains(where: { $0.key.scope.kind == .typing }) else { return events }
         return state.withLock { state in

@@ -58,7 +58,7 @@ final class BusSender {
     /// connect or a disconnect. Only the send thread may run those commands: they can block, or close a descriptor that
     /// the send thread is polling.
     ///
-    /// - Returns: false if work is left for the send thread.
+    /// - Returns: false if the queue was empty, or if work is left for the send thread.
     func sendQueuedFrames() -> Bool {
         let commands = bus.state.withLock { $0.commands.allSatisfy(\.isFrame) ? exchange(&$0.commands, with: []) : [] }
         guard !commands.isEmpty else { return false }
