@@ -74,6 +74,25 @@ struct RepairTests {
         }
     }
 
+    @Test("restores a row even if it has dropped the old versions of other rows around it", arguments: [50, 25_000])
+    mutating func rowAmongOldVersions(versions: Int) throws {
+        var log = try Log.open(storage, settings: .small).log
+        try log.store([author.creation(kind: .table), author.row("busy", 1, payload: "1")])
+        let start = storage.size
+        try log.store([author.row("precious", 1, payload: "1")])
+        try log.store((2...versions).map { author.row("busy", UInt64($0), payload: "2") })
+        let healthy = storage.contents
+        storage.flip(bit: 0, ofByte: start + 60, in: segments[0])
+        log = try Log.open(storage, settings: .small).log
+        let found = try log.enableRepairs()
+        _ = try log.compact(at: .at(2_000))
+        try answer(found, from: healthy, to: &log)
+        for _ in 0..<2 {
+            #expect(try log.follow().messages.map(\.record.message?.key) == ["precious", "busy"])
+            log = try Log.open(storage, settings: .small).log
+        }
+    }
+
     @Test("detects at the start that a closed segment was truncated, and is repaired")
     mutating func everyLength() throws {
         var first = try filled()

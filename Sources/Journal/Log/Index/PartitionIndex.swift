@@ -125,7 +125,10 @@ struct PartitionIndex: Sendable {
         let removed = indices.map { storage[$0] }
         // `leading` is how many consecutive entries are removed from the front: 2 for the indices [0, 1, 5]. Remove
         // those with `removeFirst()`, which also advances `droppedThrough`.
-        let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
+        // Never advance `droppedThrough` past a lost offset. It may hold the newest version of a row, and `restore`
+        // would refuse that row when a peer sends it again.
+        let firstLost = lost.first?.lowerBound ?? .max
+        let leading = indices.indices.first { indices[$0] != $0 || removed[$0].offset > firstLost } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
         return removed
