@@ -184,7 +184,10 @@ extension Recovery {
     private mutating func countRow(_ row: Message) {
         recentRows.append(TopicGeneration(name: row.topic, generation: row.generation))
         guard recentRows.count >= Self.rowsPerCleanup else { return }
-        for table in Set(recentRows) { log.dropOldRows(of: table, replacedThrough: readThrough) }
+        // If the log is damaged, all offsets after a partition's last entry count as lost. So that entry must stay.
+        for table in Set(recentRows) {
+            log.dropOldRows(of: table, replacedThrough: readThrough, keepsLastEntries: true)
+        }
         recentRows.removeAll(keepingCapacity: true)
     }
 

@@ -59,6 +59,19 @@ struct TableTests {
         #expect(payloads(page) == ["2", "4", "null", "45000"] && page.gaps.isEmpty)
     }
 
+    @Test("does not report the versions that recovery drops as lost, if another topic is damaged")
+    mutating func recoveryWithDamage() throws {
+        var log = try table()
+        let start = storage.size
+        try log.store([author.message(.third, topic: .topic("other"))])
+        try log.store((1...100).map { author.row("busy", $0, payload: "1") })
+        try log.store((101...25_000).map { author.row("busy", $0, .second, payload: "2") })
+        storage.flip(bit: 0, ofByte: start + 60, in: SegmentName.first(in: storage))
+        var (reopened, recovered) = try Log.open(storage)
+        #expect(recovered.holes.count == 1)
+        #expect(try reopened.follow().gaps.isEmpty)
+    }
+
     @Test("counts the last values of deleted rows as cache memory")
     mutating func former() throws {
         var settings = LogSettings()

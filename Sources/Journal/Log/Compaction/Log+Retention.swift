@@ -86,8 +86,11 @@ extension Log {
     }
 
     /// Drops the row versions of a table that were replaced at or before the local sequence number `sequence`.
-    mutating func dropOldRows(of table: TopicGeneration, replacedThrough sequence: UInt64) {
-        for entry in topics[table]?.dropSuperseded(durable: sequence) ?? [] { markDead(entry) }
+    mutating func dropOldRows(
+        of table: TopicGeneration, replacedThrough sequence: UInt64, keepsLastEntries: Bool = false
+    ) {
+        let dropped = topics[table]?.dropSuperseded(durable: sequence, keepsLastEntries: keepsLastEntries)
+        for entry in dropped ?? [] { markDead(entry) }
     }
 
     /// Removes old epochs from the indexes. An epoch is one lifetime of a node's process. It is removed when all of

@@ -437,9 +437,12 @@ package struct MessageIndex: Sendable {
 
     /// Removes and returns the old versions of table rows. Keeps an old version until its replacement is durable. Does
     /// nothing while there are only a few old versions.
-    mutating func dropSuperseded(durable through: UInt64) -> [Entry] {
+    ///
+    /// - Parameter keepsLastEntries: whether to keep the last entry of each partition, even if it is an old version.
+    mutating func dropSuperseded(durable through: UInt64, keepsLastEntries: Bool) -> [Entry] {
+        let kept: Set<UInt64> = keepsLastEntries ? Set(partitions.map(\.lastSequence)) : []
         var sequences: [Int: Set<UInt64>] = [:]
-        for location in extras.value.rows.removeSuperseded(durable: through, of: count) {
+        for location in extras.value.rows.removeSuperseded(durable: through, of: count, keeping: kept) {
             sequences[location.partition, default: []].insert(location.sequence)
         }
         var dropped: [Entry] = []

@@ -69,11 +69,13 @@ struct RowIndex: Sendable {
     /// durable. Does nothing until more than 1/16 of the table's messages are outdated.
     ///
     /// - Parameter count: the number of messages in the table.
-    mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
+    ///
+    /// - Parameter kept: the local sequence numbers of versions that must stay.
+    mutating func removeSuperseded(durable through: UInt64, of count: Int, keeping kept: Set<UInt64>) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
-        let ready = superseded.filter { $0.value.by <= through }
+        let ready = superseded.filter { $0.value.by <= through && !kept.contains($0.key) }
         // Build a new dictionary to free memory. Removing entries from the old one would not reduce its capacity.
-        superseded = superseded.filter { $0.value.by > through }
+        superseded = superseded.filter { ready[$0.key] == nil }
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
