@@ -59,12 +59,8 @@ extension Log {
         }
         if isNew { try startSegment(at: firstSequence) }
         let number = segments.activeNumber
-        if segments[number].salt == nil {
-            // All segments share one salt, so that recovery still knows it if the start of a segment is damaged.
-            let salt = segments.all.last { $0.salt != nil }?.salt ?? settings.salt
-            segments[number].salt = salt
-        }
-        let bytes = writer.encoded(durable: durable, salt: segments[number].salt)
+        segments[number].salt = salt
+        let bytes = writer.encoded(durable: durable, salt: salt)
         do {
             try storage.append(bytes, to: segments[number].name)
         } catch {

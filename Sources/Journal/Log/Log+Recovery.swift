@@ -58,6 +58,7 @@ struct Recovery {
         try restoreCheckpoint(names)
         try readLengths(names)
         if try !restoreIndexes(names) { try readSegments(names) }
+        if let salt = newestSalt() { log.salt = salt }
         try makeDurable()
         do { try log.reserve.open(in: log.storage) } catch { throw .storage(error) }
     }
@@ -144,6 +145,16 @@ struct Recovery {
             }
             return previous
         }
+    }
+
+    /// Returns the salt that the log has used so far; nil if older builds wrote all its batches.
+    private func newestSalt() -> BatchSalt? {
+        for segment in log.segments.all.reversed() {
+            // A segment that an older build has continued has a salt only at its start.
+            let salt = segment.salt ?? readSalt(of: segment.firstSequence, at: SegmentFormat.headerSize, default: nil)
+            if let salt { return salt }
+        }
+        return nil
     }
 
     /// Finds the last record that is known to be synced.

@@ -8,6 +8,8 @@ import Model
 /// done.
 package struct Log: Sendable {
     package let settings: LogSettings
+    /// The salt for new segments. All segments share it, so that recovery still knows it if one of them is damaged.
+    var salt: BatchSalt
     package let storage: any Storage
     var segments = Segments()
     var topics: MessageIndexes
@@ -37,6 +39,7 @@ package struct Log: Sendable {
         precondition(settings.segmentBytes <= 1 << 30, "byte offsets in a segment must fit into 32 bits")
         self.storage = storage
         self.settings = settings
+        salt = settings.salt
         ringUsage = RingUsage(limit: settings.ringsBytes)
         reserve = DiskReserve(size: settings.reserveBytes)
         topics = MessageIndexes(deduplication: MessageIndex.Deduplication(window: settings.duplicateWindow))

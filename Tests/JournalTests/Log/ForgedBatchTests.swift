@@ -129,8 +129,17 @@ struct ForgedBatchTests {
         var bytes = try #require(storage.contents[segment])
         for start in starts { Self.removeSalt(at: start, from: &bytes) }
         bytes[starts[1]] = 0
-        log = try Log.open(MemoryStorage([segment: bytes])).log
+        var settings = LogSettings()
+        settings.salt = BatchSalt(randomBits: 7)
+        let mixed = MemoryStorage([segment: bytes])
+        log = try Log.open(mixed, settings: settings).log
         #expect(try log.follow().sequences == [2, 4, 5])
+        // The next segment gets the original salt, so it survives the loss of its first batch.
+        for _ in 0..<2 { try log.store([author.message()]) }
+        let second = try #require(mixed.contents.keys.first { $0.hasPrefix("log-") && $0 != segment })
+        mixed.flip(bit: 0, ofByte: Self.segmentHeaderSize, in: second)
+        log = try Log.open(mixed).log
+        #expect(try log.follow().sequences == [2, 4, 5, 7])
     }
 
     @Test("still reads a segment without a salt, and continues in a new segment")
