@@ -58,7 +58,7 @@ struct Recovery {
         try restoreCheckpoint(names)
         try readLengths(names)
         if try !restoreIndexes(names) { try readSegments(names) }
-        if let salt = newestSalt() { log.salt = salt }
+        if let salt = try newestSalt() { log.salt = salt }
         try makeDurable()
         do { try log.reserve.open(in: log.storage) } catch { throw .storage(error) }
     }
@@ -70,7 +70,7 @@ struct Recovery {
         let segments = found.union(missing).sorted()
         var salt: BatchSalt?
         for firstSequence in segments {
-            salt = readSalt(of: firstSequence, at: SegmentFormat.headerSize, default: salt)
+            salt = try readSalt(of: firstSequence, at: SegmentFormat.headerSize, default: salt)
             salts[firstSequence] = salt
         }
         try findDurable(segments)
@@ -133,12 +133,16 @@ struct Recovery {
     /// Reads the ``BatchSalt`` from the batch header at `position`. The caller must be sure that a batch starts there.
     /// At any other position, this method could read a fake header that a client put into a payload.
     ///
-    /// - Parameter previous: the salt of the previous segment. It is used if the header is damaged or unreadable.
-    func readSalt(of firstSequence: UInt64, at position: Int, default previous: BatchSalt?) -> BatchSalt? {
+    /// - Parameter previous: the salt of the previous segment. It is used if the header is damaged or missing.
+    func readSalt(
+        of firstSequence: UInt64, at position: Int, default previous: BatchSalt?
+    ) throws(LogError) -> BatchSalt? {
+        guard !missing.contains(firstSequence) else { return previous }
         // Read extra bytes, because a repaired segment can have a few filler bytes before the batch header.
         let count = 2 * SegmentFormat.batchHeaderSize
-        guard let bytes = try? log.storage.read(SegmentFormat.name(of: firstSequence), at: position, count: count)
-        else { return previous }
+        let bytes = try storage { storage throws(StorageError) in
+            try storage.read(SegmentFormat.name(of: firstSequence), at: position, count: count)
+        }
         return bytes.withUnsafeBytes { bytes in
             for start in bytes.indices {
                 if let header = SegmentFormat.batchHeader(in: bytes, at: start) { return header.salt }
@@ -148,10 +152,14 @@ struct Recovery {
     }
 
     /// Returns the salt that the log has used so far; nil if older builds wrote all its batches.
-    private func newestSalt() -> BatchSalt? {
+    ///
+    /// Throws if a segment that may hold the salt is unreadable. If the log went on with a new salt, a later recovery
+    /// could mistake the new batches for forgeries.
+    private func newestSalt() throws(LogError) -> BatchSalt? {
         for segment in log.segments.all.reversed() {
+            if let salt = segment.salt { return salt }
             // A segment that an older build has continued has a salt only at its start.
-            let salt = segment.salt ?? readSalt(of: segment.firstSequence, at: SegmentFormat.headerSize, default: nil)
+            let salt = try readSalt(of: segment.firstSequence, at: SegmentFormat.headerSize, default: nil)
             if let salt { return salt }
         }
         return nil

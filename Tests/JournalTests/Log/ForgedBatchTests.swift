@@ -56,6 +56,18 @@ struct ForgedBatchTests {
         #expect(try reopened.follow().sequences == [3])
     }
 
+    @Test("reports a read error instead of going on with a new salt")
+    mutating func unreadableSalt() throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation()])
+        try log.close()
+        let storage = storage
+        storage.unreadable = [segment]
+        #expect(throws: LogError.storage(.failed("input/output error"))) { _ = try Log.open(storage) }
+        storage.unreadable = []
+        #expect(try Log.open(storage).recovered.lastSequence == 1)
+    }
+
     @Test("uses the salt of the previous segment if the first batch of a segment is damaged")
     mutating func firstBatch() throws {
         var log = try Log.open(storage, settings: .small).log

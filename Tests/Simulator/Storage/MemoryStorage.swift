@@ -24,6 +24,7 @@ package final class MemoryStorage: Storage {
         var capacity = Int.max
         var failure: StorageError?
         var syncFailure: StorageError?
+        var unreadable: Set<String> = []
         var onSync: @Sendable () -> Void = {}
         var onRead: (@Sendable () -> Void)?
         var appends = 0
@@ -76,6 +77,7 @@ package final class MemoryStorage: Storage {
         state.withLock { $0.onRead.take() }?()
         return try access { state throws(StorageError) in
             state.reads += 1
+            if state.unreadable.contains(name) { throw .failed("input/output error") }
             let bytes = state.files[try state.file(name)]!.bytes
             guard position < bytes.count else { return [] }
             return Array(bytes[position..<min(bytes.count, position + count)])
@@ -148,6 +150,12 @@ package final class MemoryStorage: Storage {
     package var failure: StorageError? {
         get { state.withLock { $0.failure } }
         set { state.withLock { $0.failure = newValue } }
+    }
+
+    /// The files whose reads fail.
+    package var unreadable: Set<String> {
+        get { state.withLock { $0.unreadable } }
+        set { state.withLock { $0.unreadable = newValue } }
     }
 
     /// The error with which every sync fails; nil if syncs succeed.

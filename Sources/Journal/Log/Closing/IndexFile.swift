@@ -136,8 +136,14 @@ extension Recovery {
                 var segment = try Segment(from: &head, number: number)
                 // Read the salt from a batch near the end of the segment. The first batch could be misleading, because
                 // an older build may have appended batches that have no salt.
-                segment.salt = readSalt(
-                    of: segment.firstSequence, at: segment.start(for: .max), default: restored.segments.active?.salt)
+                let previous = restored.segments.active?.salt
+                do {
+                    segment.salt = try readSalt(
+                        of: segment.firstSequence, at: segment.start(for: .max), default: previous)
+                } catch {
+                    // One unreadable sector need not prevent the start, because all segments have the same salt.
+                    segment.salt = previous
+                }
                 restored.segments.append(segment)
             }
             guard try isUnchanged(restored, names) else { return nil }
