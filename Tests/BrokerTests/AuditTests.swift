@@ -72,6 +72,20 @@ struct AuditTests {
         #expect(allowed("watcher", TopicNarrowing(read: [TopicFilter(.audit)], write: [], manage: [])) == [.read])
     }
 
+    @Test("is hidden from those who may monitor only some topics, or none")
+    func limitedMonitoring() throws {
+        let ann = Principal(user: "ann", roles: ["watcher"])
+        func policy(_ filters: [TopicFilter]) -> AccessPolicy {
+            AccessPolicy(roles: ["watcher": [Grant([.monitor], on: filters)]])
+        }
+        let (shop, empty) = (policy([try TopicFilter("shop/#")]), policy([]))
+        #expect(shop.refusal(of: .read, on: .audit, nil, for: ann) != nil)
+        #expect(shop.monitoringRefusal(for: ann) == nil)
+        #expect(empty.refusal(of: .read, on: .audit, nil, for: ann) != nil)
+        #expect(empty.monitoringRefusal(for: ann) != nil)
+        #expect(policy([TopicFilter(.audit)]).refusal(of: .read, on: .audit, nil, for: ann) == nil)
+    }
+
     @Test("keeps only the beginning of what a client makes very long")
     func length() {
         let long = String(repeating: "é", count: 50_000)

@@ -41,6 +41,17 @@ package struct Grant: Equatable, Sendable {
         guard !principal.isForeign || role == AccessPolicy.centrifugo else { return false }
         return personalFilters.contains { $0.matches(name, for: principal) }
     }
+
+    /// Whether this grant allows `monitor` on at least one topic.
+    fileprivate var allowsMonitoring: Bool {
+        actions.contains(.monitor) && !(filters.isEmpty && personalFilters.isEmpty)
+    }
+
+    /// Whether this grant allows `monitor` on `#` or on `$audit`. A grant for only some topics is not enough, because
+    /// the audit log tells about all topics and users.
+    fileprivate var allowsReadingAuditLog: Bool {
+        actions.contains(.monitor) && filters.contains { $0 == .everything || $0.matches(TopicName.audit) }
+    }
 }
 
 /// Decides who may do what, for every protocol.
@@ -52,7 +63,7 @@ package struct Grant: Equatable, Sendable {
 /// topic only if it matches the claim's `manage` list. To see metrics, the user needs `#` or `$monitor` in the claim's
 /// `read` list.
 ///
-/// Users with the `monitor` permission can read `$audit`. Nobody can write to that topic.
+/// Users with the `monitor` permission for `#` or `$audit` can read `$audit`. Nobody can write to that topic.
 package struct AccessPolicy: Equatable, Sendable {
     /// The built-in role for administrators. It passes every check of roles and of permission masks.
     package static let admin = "admin"
@@ -220,7 +231,7 @@ package struct AccessPolicy: Equatable, Sendable {
         let isNarrowed = principal.narrowing.map { claim in
             !claim.read.contains { $0 == .everything || $0.text == "$monitor" }
         }
-        let hasGrant = isAdmin(principal) || grants(of: principal).contains { $0.actions.contains(.monitor) }
+        let hasGrant = isAdmin(principal) || grants(of: principal).contains { $0.allowsMonitoring }
         return hasGrant && isNarrowed != true ? nil : refusal(.monitor, "$monitor", principal)
     }
 
@@ -248,9 +259,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     private func isGranted(_ action: AccessAction, _ name: TopicName, _ principal: Principal) -> Bool {
         Self.holds(action, on: name) { action, name in
-            // Users with `monitor` can read the audit log, regardless of which topics their roles cover.
             if name == .audit {
-                return action == .read && grants(of: principal).contains { $0.actions.contains(.monitor) }
+                return action == .read && grants(of: principal).contains { $0.allowsReadingAuditLog }
             }
             return principal.roles.contains { role in
                 roles[role]?.contains { $0.allows(action, name, principal, role: role) } ?? false
