@@ -99,6 +99,19 @@ def test_resuming_with_a_cursor_returns_the_newest_version_of_changed_rows(three
     resumed.expect_nothing_more()
 
 
+@pytest.mark.parametrize("first", [{}, {"readers": None}, {"readers": {"users": ["ann", "eve"]}}])
+def test_a_change_of_readers_is_not_confirmed_as_a_duplicate(node, connect_client, topic, first):
+    client = connect_client(node)
+    client.create(topic, kind="table")
+    original = client.publish(topic, 1, key="a", messageId="m", **first)
+    with pytest.raises(Refused, match="INVALID_MESSAGE.*messageId"):
+        client.publish(topic, 1, key="a", messageId="m", readers={"users": ["ann"]})
+    # A real retry is a duplicate, before and after the readers change.
+    assert client.publish(topic, 1, key="a", messageId="m", **first) == original
+    assert client.publish(topic, 1, key="a", messageId="n", readers={"users": ["ann"]}) != original
+    assert client.publish(topic, 1, key="a", messageId="m", **first) == original
+
+
 def test_invalid_requests_for_tables_are_refused(node, connect_client, topic):
     client = connect_client(node)
     client.create(topic, kind="table")

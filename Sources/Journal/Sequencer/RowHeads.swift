@@ -66,6 +66,17 @@ struct RowHeads: Sendable {
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
     }
 
+    /// Whether a write looks like a retry of `original`, but asks for other readers. Returns false if the row has been
+    /// overwritten since then, because the original's readers are no longer known.
+    func changesReaders(_ draft: Draft, repeating original: Receipt) -> Bool {
+        guard case .changed(let wanted)? = draft.row?.readers, let key = draft.key, !draft.endsRow else { return false }
+        let table = TopicGeneration(name: draft.topic, generation: original.partition.generation)
+        // Revision 0 marks the stored copy of a retry, which may have fewer readers than the client asked for.
+        guard let head = tables[table]?[key], head.rank.revision > 0 else { return false }
+        let stamp = Stamp(time: original.time, origin: original.partition.origin)
+        return head.rank.stamp == stamp && head.readers != wanted
+    }
+
     private var noRoom: SequencerRefusal { isShortOfMemory ? .shortOfMemory : .rowLimit(limit) }
 
     private func hasRoom(for version: RowVersion, key: String, after known: RowHead?, _ draft: Draft) -> Bool {

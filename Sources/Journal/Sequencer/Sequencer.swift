@@ -108,6 +108,7 @@ package struct Sequencer: Sendable {
         // If the topic was deleted and created again, ignore the message ids that were used in the old topic.
         let known = key.flatMap { find($0, draft, at: time) }
             .flatMap { $0.partition.generation == topic.generation ? $0 : nil }
+        if let known, rows.changesReaders(draft, repeating: known) { return .failure(.duplicateChangesReaders) }
         if let known, known.partition.origin == origin || !draft.needsOwnRecord {
             return .success(known.asRepeat(sequence: known.sequence))
         }

@@ -14,6 +14,8 @@ extension Refusal {
         case .rowForbidden(let event): self = .permissionDenied(action: "\(event) the row", topic: topic.text)
         case .rowHiddenFromOwner:
             self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
+        case .duplicateChangesReaders:
+            self = .invalidMessage("this \"messageId\" was used to write the row with other \"readers\": use a new id")
         case .rowUnknown: self = .rowUnknown(topic, key ?? "")
         case .rowLimit(let limit):
             self = .unavailable(
