@@ -14,6 +14,8 @@ package struct JSONFields: RandomAccessCollection, Sendable {
         var ends = SIMD16<UInt32>.zero
         /// One bit for each key, set if the object has the key.
         var found = UInt16.zero
+        /// The last key that was not asked for, without its quotes.
+        var otherKey: Range<Int>?
 
         /// Stores the range of a key's value. Returns false if the key already has a value.
         @inline(__always)
@@ -42,6 +44,13 @@ package struct JSONFields: RandomAccessCollection, Sendable {
     /// Whether the object has any of the requested keys in `names[index...]`.
     package func hasValue(from index: Int) -> Bool { positions.found >> index != 0 }
 
+    /// One of the object's keys that was not asked for; nil if there is none. It is meant for error messages, so it is
+    /// cut off after 40 bytes, and its escapes are not decoded.
+    package var otherKey: String? {
+        guard let range = positions.otherKey else { return nil }
+        return String(decoding: text[range].prefix(40), as: UTF8.self)
+    }
+
     private init(_ names: [StaticString], at positions: Positions, in text: [UInt8]) {
         self.text = text
         self.positions = positions
@@ -62,6 +71,7 @@ package struct JSONFields: RandomAccessCollection, Sendable {
                     let key = UnsafeBufferPointer(start: walker.base + member.key.lowerBound, count: member.key.count)
                     index = Self.index(of: key, in: names)
                 }
+                if index == nil { positions.otherKey = member.key }
                 guard let index, !positions.insert(member.value.range, at: index) else { continue }
                 throw .duplicateKey("\(names[index])", offset: member.key.lowerBound - 1)
             }
@@ -124,6 +134,7 @@ package struct JSONFields: RandomAccessCollection, Sendable {
                 throw .unexpected(byte: ASCII.backslash, offset: range.lowerBound, expected: .key)
             }
             if try !scanValue(&scanner, index) { _ = try scanner.value(depth: depth) }
+            if index == nil { positions.otherKey = range }
             guard let index, !positions.insert(start..<scanner.position, at: index) else { return }
             throw .duplicateKey("\(names[index])", offset: range.lowerBound - 1)
         }

@@ -112,6 +112,25 @@ def test_a_change_of_readers_is_not_confirmed_as_a_duplicate(node, connect_clien
     assert client.publish(topic, 1, key="a", messageId="m", **first) == original
 
 
+def test_misspelled_or_misplaced_readers_do_not_make_a_public_row(node, connect_client, topic):
+    client = connect_client(node)
+    client.create(topic, kind="table")
+    message, ann = {"id": "a"}, {"users": ["ann"]}
+    for name in (topic, [topic]):
+        with pytest.raises(Refused, match='INVALID_MESSAGE.*"reader"'):
+            client.publish(name, message, reader=ann)
+    path = f"/api/v1/topics/{quote(topic, safe='')}/messages"
+    assert node.call("POST", path, {"message": message, "Readers": ann})[0] == 400
+    misplaced = {"attributes": {"topicName": topic, "message": message}, "readers": ann}
+    assert node.call("POST", "/action/world/publish_to_topic", misplaced)[0] == 400
+    client.send({"id": 1, "method": "publish", **misplaced})
+    assert client.others.get(timeout=LIMIT)["code"] == "INVALID_MESSAGE"
+    assert row(node, topic, "a")[0] == 404
+    # Streams ignore unknown attributes.
+    client.create(topic + "/stream")
+    client.publish(topic + "/stream", message, color="red")
+
+
 def test_invalid_requests_for_tables_are_refused(node, connect_client, topic):
     client = connect_client(node)
     client.create(topic, kind="table")

@@ -20,6 +20,7 @@ extension Command {
             var timeToLive: Duration?
             var createsTopic: TopicDefaults?
             var readers = RowDraft.Readers.kept
+            var unknownAttribute: String?
             var isFromDatabase = false
             var publisher: String?
             var scheduledAt: HybridTime?
@@ -109,6 +110,13 @@ extension Command {
         package var readers: RowDraft.Readers {
             get { fields.value.readers }
             set { fields.value.readers = newValue }
+        }
+
+        /// The name of an attribute of the request that the protocol does not know. Streams ignore it. Tables refuse
+        /// the write, because a misspelled `readers` would make a private row public.
+        package var unknownAttribute: String? {
+            get { fields.value.unknownAttribute }
+            set { fields.value.unknownAttribute = newValue }
         }
 
         /// Whether the client copied this table row from an external database. If so, the message's source is

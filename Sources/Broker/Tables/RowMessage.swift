@@ -11,6 +11,9 @@ struct RowMessage {
     let payload: [UInt8]
 
     init(_ publish: Command.Publish) throws(Refusal) {
+        if let name = publish.unknownAttribute {
+            throw .invalidMessage("a write to a table has no attribute \"\(name)\": check its spelling or leave it out")
+        }
         guard publish.event == "new-message" else {
             throw .invalidMessage(
                 "topic \"\(publish.topic)\" is a table, so its events are always create, update or delete: leave "

@@ -144,7 +144,8 @@ package enum LiveCommands {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
         }
         let level: Acknowledgement = hasID ? .accepted : .none
-        guard fields.hasValue(from: 4) else {
+        let unknownAttribute = fields.otherKey
+        guard fields.hasValue(from: 4) || unknownAttribute != nil else {
             return Command.Publish(topic: topic, payload: message.copiedBytes, acknowledgement: level)
         }
         var publish = Command.Publish(
@@ -159,6 +160,7 @@ package enum LiveCommands {
             }
             publish.acknowledgement = level
         }
+        if let unknownAttribute { publish.unknownAttribute = unknownAttribute }
         if fields.hasValue(from: 8) { try applyRareFields(fields, of: attributes, message, to: &publish) }
         return publish
     }

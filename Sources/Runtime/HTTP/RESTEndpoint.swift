@@ -176,6 +176,9 @@ struct RESTEndpoint: Sendable {
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))
+        guard body["attributes"] == nil || body["readers"] == nil else {
+            throw Refusal.invalidMessage("\"readers\" must be inside \"attributes\"")
+        }
         let attributes = body["attributes"] ?? body
         guard let name = try RequestReading.string(attributes, "topicName") else {
             throw Refusal.invalidMessage("\"topicName\" is missing in \"attributes\"; it must be a topic name")

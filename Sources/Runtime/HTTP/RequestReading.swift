@@ -49,6 +49,10 @@ enum RequestReading {
         return .changeTopic(name, retention: retention, permission: permission)
     }
 
+    private static let publishKeys: [StaticString] = [
+        "topicName", "message", "event", "key", "messageId", "ack", "ttl", "encoding", "headers", "except", "readers",
+    ]
+
     static func publish(_ topic: TopicName, _ body: JSONView) throws(Refusal) -> Command {
         guard let message = body["message"] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
@@ -73,6 +77,9 @@ enum RequestReading {
         try publish.setContent(message, encoding: body["encoding"], headers: body["headers"])
         publish.excludedSession = try string(body, "except")
         publish.readers = try RowDraft.Readers(body["readers"])
+        do throws(JSONError) { publish.unknownAttribute = try body.fields(publishKeys).otherKey } catch {
+            throw .invalidMessage(error.description)
+        }
         return .publish(publish)
     }
 
