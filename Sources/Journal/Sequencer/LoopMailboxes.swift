@@ -2,11 +2,8 @@ import Model
 
 /// One queue of records per event loop, ordered by local sequence number. Protected by the sequencer's lock.
 package struct LoopMailboxes: Sendable {
-    /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true: 64 MiB.
-    package static let limit = 64 << 20
-    /// When more than this many bytes are queued, peers must stop sending: 80 MiB. This node's own publishers already
-    /// stop at ``limit``, which leaves room for the peers' records.
-    package static let peerLimit = 80 << 20
+    /// The limit of a mailbox on a node with enough memory: 64 MiB.
+    package static let defaultLimit = 64 << 20
     /// The approximate memory that one record uses, in bytes, excluding its payload.
     static let overhead = 512
 
@@ -24,6 +21,8 @@ package struct LoopMailboxes: Sendable {
     /// the loop empties its mailbox several times.
     private static let subscriptionUpdateLimit = 8_192
 
+    /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true.
+    private let limit: Int
     private var boxes: [Box]
     /// The number of wildcard subscriptions on each loop.
     private var wildcardCounts: [Int]
@@ -39,7 +38,8 @@ package struct LoopMailboxes: Sendable {
         var areWakeupsSuspended = false
     }
 
-    package init(loops: Int) {
+    package init(loops: Int, limit: Int = LoopMailboxes.defaultLimit) {
+        self.limit = limit
         boxes = Array(repeating: Box(), count: loops)
         wildcardCounts = Array(repeating: 0, count: loops)
     }
@@ -55,13 +55,14 @@ package struct LoopMailboxes: Sendable {
     package mutating func setWildcardCount(_ count: Int, of loop: Int) { wildcardCounts[loop] = count }
 
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
-    package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
+    package var isFull: Bool { boxes.contains { $0.bytes > limit } }
 
-    /// Whether an event loop's mailbox holds more than a quarter of ``limit``.
-    package func isFilling(_ loop: Int) -> Bool { boxes[loop].bytes > Self.limit / 4 }
+    /// Whether an event loop's mailbox holds more than a quarter of its limit.
+    package func isFilling(_ loop: Int) -> Bool { boxes[loop].bytes > limit / 4 }
 
-    /// Whether an event loop is so far behind that peers must stop sending records.
-    package var isFullForPeers: Bool { boxes.contains { $0.bytes > Self.peerLimit } }
+    /// Whether an event loop is so far behind that peers must stop sending records. This node's own publishers stop
+    /// earlier, which leaves room for the peers' records.
+    package var isFullForPeers: Bool { boxes.contains { $0.bytes > limit + limit / 4 } }
 
     /// Adds a batch to every mailbox. Returns the loops that must be woken: normally those whose mailbox was empty.
     ///

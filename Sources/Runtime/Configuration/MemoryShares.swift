@@ -8,8 +8,8 @@ import Journal
 /// topics 1/32. Even if all shares are full, about 1/8 is left for everything else, including connections.
 ///
 /// The limits on stored consumers also depend on the memory, but consumers have no share of their own. They use memory
-/// that the other kinds leave free. The same goes for the messages that queue groups and consumer groups keep, and
-/// for the history of memory topics.
+/// that the other kinds leave free. The same goes for the messages that queue groups and consumer groups keep, for
+/// the history of memory topics, and for the queues between threads.
 package struct MemoryShares {
     /// How many bytes of memory one topic uses. This assumes a name of typical length, a few messages, and a node with
     /// one event loop.
@@ -51,6 +51,8 @@ package struct MemoryShares {
     package let groupEntries: Int
     /// The memory for the history of all memory topics: ``LogSettings/ringsBytes``.
     package let ringsBytes: Int
+    /// The limit of each queue of new records: ``EngineSettings/backlogBytes`` and ``LogThread/Settings/backlogLimit``.
+    package let backlogBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -79,6 +81,8 @@ package struct MemoryShares {
         // Give the ring buffers at least 8 MiB. Each user's share is one eighth of `ringsBytes`, and that share must be
         // large enough for the full history of one memory topic.
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
+        // The queues of the log, the event loops and the control plane hold the same records, so one share covers all.
+        backlogBytes = min(LoopMailboxes.defaultLimit, max(bytes / 8, 16 << 20))
     }
 }
 

@@ -44,6 +44,8 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
 package final class ControlDriver: Sendable {
     private let loop: any EventLoop
     private let inbox: Mutex<Inbox>
+    /// When more than this many bytes of records are queued, the node refuses writes.
+    private let recordByteLimit: Int
     private let confirmations = Mutex<[UInt64: @Sendable () -> Void]>([:])
     /// The control plane can hold this lock for seconds, so only the control loop may block on it. Other threads must
     /// use `withLockIfAvailable`.
@@ -73,8 +75,6 @@ package final class ControlDriver: Sendable {
 
         /// When more than this many bytes of records are queued (1 MiB), the control loop is woken.
         static let quietByteLimit = 1 << 20
-        /// When more than this many bytes of records are queued (64 MiB), the node refuses writes.
-        static let recordByteLimit = 64 << 20
 
         init(at now: MonotonicTime) { lastRun = now }
 
@@ -143,9 +143,10 @@ package final class ControlDriver: Sendable {
 
     package init(
         loop: any EventLoop, plane: ControlPlane, ledger: PeerLedger, clock: @escaping @Sendable () -> Now,
-        logger: Logger
+        logger: Logger, recordByteLimit: Int = 64 << 20
     ) {
         self.loop = loop
+        self.recordByteLimit = recordByteLimit
         inbox = Mutex(Inbox(at: clock().monotonic))
         core = Mutex(Core(plane: plane, ledger: ledger, clock: clock, logger: logger))
     }
@@ -164,7 +165,7 @@ package final class ControlDriver: Sendable {
     var lastRun: MonotonicTime { inbox.withLock { $0.lastRun } }
 
     /// Whether the loop keeps up with new records. Writes must be refused while it does not.
-    var hasRoom: Bool { inbox.withLock { $0.recordBytes <= Inbox.recordByteLimit } }
+    var hasRoom: Bool { inbox.withLock { $0.recordBytes } <= recordByteLimit }
 
     /// Enqueues an input and wakes the loop. Can be called from any thread.
     package func post(_ input: ControlPlane.Input) { post([input]) }

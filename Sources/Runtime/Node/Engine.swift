@@ -64,7 +64,7 @@ package final class Engine: Sendable {
             sequencer: Sequencer(
                 start: SequencerStart(origin: run.origin, recovered: recovered), settings: settings.sequencer),
             loops: settings.loops,
-            clock: { clock().wall }, queues: queues)
+            clock: { clock().wall }, queues: queues, mailboxLimit: settings.backlogBytes)
         var diskLogger = logger
         diskLogger[metadataKey: "directory"] = "\(settings.directory)"
         logMonitor = LogMonitor(ledger: ledger, loops: loops, logger: diskLogger)
@@ -96,8 +96,7 @@ package final class Engine: Sendable {
                 members: max(1, recovered.registry.members.keys.count { $0 != run.node } + 1)))
         control = ControlDriver(
             loop: group.next(), plane: plane, ledger: PeerLedger(shared: ledger) { [log] in log.skip($0) },
-            clock: clock,
-            logger: logger)
+            clock: clock, logger: logger, recordByteLimit: settings.backlogBytes)
         membership = MembershipDriver(alone, control: control, clock: clock)
         queues.connect(log: log, control: control)
         logMonitor.connect(control: control)

@@ -23,6 +23,8 @@ extension EngineSettings {
             (sequencer.rows, sequencer.deletedNameBytes) = (shares.rows, shares.deletedNameBytes)
             logThread.indexBytes = shares.indexBytes
             log.ringsBytes = shares.ringsBytes
+            backlogBytes = shares.backlogBytes
+            logThread.backlogLimit = shares.backlogBytes
             (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
         }
         logThread.scrubRate = configuration.scrubBytesPerSecond

@@ -26,6 +26,8 @@ package struct EngineSettings: Sendable {
     package let replicas: Int
     /// The wire format versions to use with peers. Tests lower this to simulate an older build.
     package var versions = WireVersions.spoken
+    /// How many bytes of records may wait for an event loop, or for the control plane. Default 64 MiB.
+    package var backlogBytes = LoopMailboxes.defaultLimit
     package var sequencer = SequencerSettings()
     package var log = LogSettings()
     package var logThread = LogThread.Settings()

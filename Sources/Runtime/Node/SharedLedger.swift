@@ -60,13 +60,16 @@ package final class SharedLedger: Sendable {
         var closed: String?
     }
 
-    /// - Parameter queues: the queues that receive every batch of records, in sequence order.
+    /// - Parameters:
+    ///   - queues: the queues that receive every batch of records, in sequence order.
+    ///   - mailboxLimit: how many bytes of records may wait for one event loop.
     package init(
-        sequencer: Sequencer, loops: Int, clock: @escaping @Sendable () -> WallTime, queues: any RecordQueues
+        sequencer: Sequencer, loops: Int, clock: @escaping @Sendable () -> WallTime, queues: any RecordQueues,
+        mailboxLimit: Int = LoopMailboxes.defaultLimit
     ) {
         origin = sequencer.origin
         restart = sequencer.sequence
-        state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops)))
+        state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops, limit: mailboxLimit)))
         self.clock = clock
         self.queues = queues
         mailboxReaders = Mutex([:])

@@ -41,6 +41,17 @@ struct LoopMailboxesTests {
         #expect(mailboxes.drain(0, atMost: count) == ([], false))
     }
 
+    @Test("stop publishers at their limit, and peers a quarter above it")
+    func givenLimit() throws {
+        var mailboxes = LoopMailboxes(loops: 1, limit: 100_000)
+        _ = mailboxes.append(try records(1...1, payload: 90_000))
+        #expect(!mailboxes.isFull)
+        _ = mailboxes.append(try records(2...2, payload: 20_000))
+        #expect(mailboxes.isFull && !mailboxes.isFullForPeers)
+        _ = mailboxes.append(try records(3...3, payload: 20_000))
+        #expect(mailboxes.isFullForPeers)
+    }
+
     @Test("do not wake a loop for messages while its wakeups are suspended")
     func suspends() throws {
         var mailboxes = LoopMailboxes(loops: 2)

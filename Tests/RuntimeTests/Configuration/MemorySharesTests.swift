@@ -29,6 +29,13 @@ struct MemorySharesTests {
         #expect(shares.map(\.ringsBytes) == [8 << 20, 16 << 20, 64 << 20])
     }
 
+    @Test("limits the queues of new records by the memory")
+    func backlog() {
+        let shares = [32, 384, 8_192].map { (size: Int) in MemoryShares(bytes: size << 20, loops: 2) }
+        let limits: [Int] = shares.map { $0.backlogBytes >> 20 }
+        #expect(limits == [16, 48, 64])
+    }
+
     @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
     func small(loops: Int) {
         let shares = MemoryShares(bytes: 32 << 20, loops: loops)
