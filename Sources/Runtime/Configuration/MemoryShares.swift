@@ -53,6 +53,8 @@ package struct MemoryShares {
     package let ringsBytes: Int
     /// The limit of each queue of new records: ``EngineSettings/backlogBytes`` and ``LogThread/Settings/backlogLimit``.
     package let backlogBytes: Int
+    /// The memory for the messages that wait for each event loop: ``FrontSettings/queueBytes``.
+    package let loopQueueBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -83,6 +85,8 @@ package struct MemoryShares {
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
         // The queues of the log, the event loops and the control plane hold the same records, so one share covers all.
         backlogBytes = min(LoopMailboxes.defaultLimit, max(bytes / 8, 16 << 20))
+        // Allow at least 8 MiB, which is twice the size of the longest answer to a request.
+        loopQueueBytes = min(FrontSettings.defaultQueueBytes, max(bytes / 8 / loops, 8 << 20))
     }
 }
 

@@ -74,6 +74,7 @@ extension FrontSettings {
         requestsPerSecond = limits.requestsPerSecond
         requestBurst = limits.requestBurst
         memoryLimit = limits.memoryBytes
+        if let shares = configuration.memoryShares { queueBytes = shares.loopQueueBytes }
         output.highWatermark = limits.outboundBytes
         output.lowWatermark = limits.outboundBytes / 4
         admission.headLimit = limits.headBytes

@@ -54,7 +54,7 @@ package final class FrontLoop {
     let reads: LoopReads
     let queries = LoopQueries()
     let presence = LoopPresence()
-    let peerMessages = LoopPeerMessages()
+    let peerMessages: LoopPeerMessages
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
@@ -104,6 +104,7 @@ package final class FrontLoop {
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
         bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: ProcessHeap.activeBytes) }
+        peerMessages = LoopPeerMessages(queueBytes: settings.queueBytes)
         reads = LoopReads(memory: settings.memoryLimit.map { $0 / start.location.loops })
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger

@@ -16,19 +16,22 @@ package final class FrontPort: MailboxReader {
     /// The local sequence number up to which this node's own records are on disk on a majority of the replicas.
     let replicas = DurabilityGauge()
     /// Limits the total size of the messages that other loops have queued for this loop.
-    let payloads = PayloadBudget()
+    let payloads: PayloadBudget
     /// Limits the number of requests, replies and group messages that other loops have queued for this loop.
-    private let requests = RequestBacklog()
+    private let requests: RequestBacklog
     /// Limits the total size of the typing events that wait for this loop.
     let typing = TypingBudget()
     /// Tracks the total size of the presence events that are queued for this loop, except for typing events.
-    let presence = PresenceBacklog()
+    let presence: PresenceBacklog
     let fence = DeliveryFence()
 
-    private init(index: Int, eventLoop: any EventLoop) {
+    private init(index: Int, eventLoop: any EventLoop, queueBytes: Int) {
         self.index = index
         self.eventLoop = eventLoop
         loop = NIOLoopBoundBox(nil, eventLoop: eventLoop)
+        payloads = PayloadBudget(limit: queueBytes)
+        requests = RequestBacklog(queueBytes: queueBytes)
+        presence = PresenceBacklog(limit: queueBytes / 2)
     }
 
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
@@ -38,7 +41,7 @@ package final class FrontPort: MailboxReader {
         logger: Logger
     ) throws -> FrontPort {
         let poller = try SocketPoller(on: eventLoop)
-        let port = FrontPort(index: index, eventLoop: eventLoop)
+        let port = FrontPort(index: index, eventLoop: eventLoop, queueBytes: settings.queueBytes)
         let start = services.register(port, loop: index)
         port.fence.follow(start.lastSequence)
         let loop = FrontLoop(

@@ -17,6 +17,10 @@ package struct FrontSettings: Sendable {
     package var requestBurst: Int?
     /// The memory limit of the process in bytes: see ``BufferGuard``. Default nil, which means no limit.
     package var memoryLimit: Int?
+    /// How many bytes of requests, replies and group messages may wait for one event loop. Default 64 MiB.
+    package var queueBytes = FrontSettings.defaultQueueBytes
+    /// The value of ``queueBytes`` on a node with enough memory.
+    static let defaultQueueBytes = 64 << 20
     /// When the node is drained, it moves its clients to other nodes gradually over this period. The operator can
     /// specify a different period. Default 5 s.
     package var drainWindow: Duration = .seconds(5)

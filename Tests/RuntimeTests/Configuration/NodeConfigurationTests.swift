@@ -25,6 +25,12 @@ struct NodeConfigurationTests {
         #expect(configuration.join.isEmpty && configuration.limits.messageBytes == 1 << 20)
     }
 
+    @Test("gives the event loops of a small node smaller queues")
+    func smallQueues() throws {
+        let settings = FrontSettings(try configuration(flags: [.memoryBytes: ["160000000"]]))
+        #expect(settings.queueBytes == 10_000_000)
+    }
+
     @Test("prefers flags to the environment, and the environment to the file")
     func layers() throws {
         let yaml = "node-name: file\ncluster: file\ndata: file\nlimits:\n  message-bytes: 2048\njoin: [a:1, 'b:2']\n"

@@ -24,6 +24,8 @@ package struct GroupInbox {
     /// The maximum number of items in the inbox. An item is a delivery to a member, or a member's answer to a delivery.
     /// Once the inbox is half full, it declines further deliveries, to leave room for answers.
     private let countLimit: Int
+    /// The number of items at which the inbox declines further deliveries. At most half of `countLimit`.
+    private let deliveryLimit: Int
     /// The limit on the total size of the payloads in the inbox, in bytes. At this limit, the inbox declines further
     /// deliveries.
     private let byteLimit: Int
@@ -35,8 +37,9 @@ package struct GroupInbox {
     private var countSincePause = 0
     private var isPaused = false
 
-    package init(portion: Int, countLimit: Int = 200_000, byteLimit: Int = 64 << 20) {
+    package init(portion: Int, countLimit: Int = 200_000, byteLimit: Int = 64 << 20, deliveryLimit: Int = .max) {
         (self.portion, self.countLimit, self.byteLimit) = (portion, countLimit, byteLimit)
+        self.deliveryLimit = min(deliveryLimit, countLimit / 2)
     }
 
     /// The positions of the waiting messages. The inbox numbers its messages from 0, in order of arrival.
@@ -44,7 +47,7 @@ package struct GroupInbox {
 
     package mutating func append(_ message: PeerMessage) -> Outcome {
         if case .consumer(.assigned(_, _, let assignment, let record, _)) = message {
-            guard messages.count < countLimit / 2, bytes < byteLimit else {
+            guard messages.count < deliveryLimit, bytes < byteLimit else {
                 return .declined(
                     answer: .consumer(.returned(assignment, isCompleted: false)),
                     node: assignment.dispatcher.origin.node, loop: assignment.dispatcher.loop)

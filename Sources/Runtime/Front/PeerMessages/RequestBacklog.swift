@@ -30,7 +30,7 @@ package final class RequestBacklog: Sendable {
 
     /// At most this many group messages may be queued, even if `limit` is higher. Group messages need a lower limit
     /// than other messages, because each can take several KiB.
-    private static let groupMessageLimit = 16_384
+    private let groupMessageLimit: Int
 
     private let limit: Int
     private let partCount = Atomic(0)
@@ -42,7 +42,11 @@ package final class RequestBacklog: Sendable {
     /// pending requests also bounds this set.
     private let failedAnswers = Mutex<Set<Answer>>([])
 
-    package init(limit: Int = 65_536) { self.limit = limit }
+    /// - Parameter queueBytes: ``FrontSettings/queueBytes``. Each 2 KiB allow one group message, up to 16,384.
+    package init(limit: Int = 65_536, queueBytes: Int = .max) {
+        self.limit = limit
+        groupMessageLimit = min(16_384, queueBytes / 2_048)
+    }
 
     /// The messages that share a limit.
     package enum Kind: Sendable {
@@ -96,7 +100,7 @@ package final class RequestBacklog: Sendable {
     }
 
     private func reserve(_ kind: Kind) -> Bool {
-        let limit = kind == .groupMessage ? min(limit, Self.groupMessageLimit) : limit
+        let limit = kind == .groupMessage ? min(limit, groupMessageLimit) : limit
         if add(1, to: kind) <= limit { return true }
         release(kind)
         return false

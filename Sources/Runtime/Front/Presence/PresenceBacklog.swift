@@ -10,12 +10,13 @@ import Synchronization
 ///
 /// Typing events do not count, because ``TypingBudget`` limits them.
 final class PresenceBacklog: Sendable {
-    /// The backlog is full at this many bytes. That is about 120,000 events without a state.
-    private static let limit = 32 << 20
-
+    /// The backlog is full at this many bytes. 32 MiB are about 120,000 events without a state.
+    private let limit: Int
     private let waitingBytes = Atomic(0)
 
-    var isFull: Bool { waitingBytes.load(ordering: .relaxed) >= Self.limit }
+    init(limit: Int) { self.limit = limit }
+
+    var isFull: Bool { waitingBytes.load(ordering: .relaxed) >= limit }
 
     func add(_ events: [PresenceEvent]) { waitingBytes.add(Self.byteCount(of: events), ordering: .relaxed) }
 
