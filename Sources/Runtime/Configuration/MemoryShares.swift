@@ -55,6 +55,9 @@ package struct MemoryShares {
     package let backlogBytes: Int
     /// The memory for the messages that wait for each event loop: ``FrontSettings/queueBytes``.
     package let loopQueueBytes: Int
+    /// The memory for the read positions of one user's consumer groups on each event loop:
+    /// ``ShardSettings/ConsumerSettings/groupPositionBytes``.
+    package let groupPositionBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -87,6 +90,8 @@ package struct MemoryShares {
         backlogBytes = min(LoopMailboxes.defaultLimit, max(bytes / 8, 16 << 20))
         // Allow at least 8 MiB, which is twice the size of the longest answer to a request.
         loopQueueBytes = min(FrontSettings.defaultQueueBytes, max(bytes / 8 / loops, 8 << 20))
+        // Allow at least 8 MiB, so that one group with 20,000 topics leaves room for the user's other groups.
+        groupPositionBytes = min(ShardSettings().consumers.groupPositionBytes, max(bytes / 8 / loops, 8 << 20))
     }
 }
 

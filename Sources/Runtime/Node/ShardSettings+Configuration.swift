@@ -11,6 +11,7 @@ extension ShardSettings {
             (consumers.limit, consumers.bytes) = (shares.consumers, shares.consumerBytes)
             (groups.memoryBytes, groups.entriesPerUser) = (shares.groupBytes, shares.groupEntries)
             consumers.groupMessageBytes = shares.groupBytes
+            consumers.groupPositionBytes = shares.groupPositionBytes
         }
         connections.subscriptions = configuration.limits.subscriptions
         requestsPerSecond = configuration.limits.requestsPerSecond

@@ -43,6 +43,13 @@ struct MemorySharesTests {
         #expect(limits == [8, 24, 64])
     }
 
+    @Test("limits the read positions of consumer groups by the memory")
+    func positions() {
+        let shares = [32, 384, 8_192].map { (size: Int) in MemoryShares(bytes: size << 20, loops: 2) }
+        let limits: [Int] = shares.map { $0.groupPositionBytes >> 20 }
+        #expect(limits == [8, 24, 64])
+    }
+
     @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
     func small(loops: Int) {
         let shares = MemoryShares(bytes: 32 << 20, loops: loops)
