@@ -33,6 +33,28 @@ extension GroupTests {
         for number in 1...15 { #expect(make(bench, "mine \(number)", alice) == "subscribed work {}") }
     }
 
+    @Test("without acknowledgements are limited for each user in all topics together")
+    func joinedTotalLimit() {
+        let bench = bench { $0.groups.joinedPerUser = 1 }
+        bench.create("work")
+        bench.create("other")
+        func joins(_ name: String, _ client: ConnectionID) -> Bool {
+            _ = bench.lines(client)
+            bench.send(.follow(name, group: Command.GroupOptions(name: "g", acknowledges: false)), from: client)
+            bench.runUntilIdle()
+            return bench.lines(client).contains { $0.hasPrefix("subscribed") }
+        }
+        let clients = (0..<3).map { (index: UInt32) in bench.open(index, stranger("mallory")) }
+        #expect(joins("work", clients[0]) && joins("work", clients[1]))
+        #expect(joins("other", bench.open(3, stranger("bob"))))
+        for member in clients.prefix(2) {
+            #expect(!joins("other", clients[2]))
+            bench.close(member)
+            bench.runUntilIdle()
+        }
+        #expect(joins("other", clients[2]))
+    }
+
     @Test("without acknowledgements are limited for each user and topic")
     func joinedLimit() {
         let bench = bench { $0.groups.joinedPerTopic = 2 }

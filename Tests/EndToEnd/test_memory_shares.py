@@ -153,3 +153,16 @@ def test_queue_groups_on_memory_topics_cannot_fill_the_memory(node):
             publisher.say("publish", id="publish", topicName=topic, message="x" * 900_000)
             publisher.answer("publish")
             assert memory(node) < 2 * MEMORY
+
+
+@pytest.mark.parametrize("node", [48 * MEBIBYTE], indirect=True)
+def test_the_number_of_queue_groups_depends_on_the_memory(node):
+    topics = [f"jobs-{number}" for number in range(256)]
+    with ExitStack() as stack:
+        eve, *members = [stack.enter_context(live(node, EVE)) for _ in range(5)]
+        for topic in topics:
+            eve.create(topic)
+            for number, member in enumerate(members):
+                member.subscribe(topic, group=f"g{number}")
+        with pytest.raises(Refused, match="at most 1024 groups"):
+            eve.subscribe(topics[0], group="new")

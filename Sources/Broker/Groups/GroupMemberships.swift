@@ -60,9 +60,12 @@ package struct GroupMemberships {
         return announced < settings.presence.perLoop ? nil : .presenceLimit(settings.presence.perLoop)
     }
 
-    /// Returns a refusal if joining this group would put the user in too many of the topic's queue groups. Groups that
-    /// use acknowledgements do not count.
+    /// Returns a refusal if joining this group would put the user in too many queue groups, in the topic or in total.
+    /// Groups that use acknowledgements do not count.
     func limitRefusal(of key: GroupKey, to user: String) -> Refusal? {
+        guard joined.hasRoom(for: key, user: user, totalLimit: settings.groups.joinedPerUser) else {
+            return .consumerGroupLimit(settings.groups.joinedPerUser, isPerTopic: false)
+        }
         let limit = settings.groups.joinedPerTopic
         return joined.hasRoom(for: key, user: user, limit: limit) ? nil : .consumerGroupLimit(limit, isPerTopic: true)
     }

@@ -215,6 +215,9 @@ package struct ShardSettings: Sendable {
         /// How many queue groups without acknowledgements a user can join, per topic and event loop; default 128. Each
         /// group needs memory for each message that waits for its members.
         package var joinedPerTopic = 128
+        /// How many queue groups without acknowledgements a user can join per event loop, in all topics together. By
+        /// default, only the limit on presence entries applies.
+        package var joinedPerUser = Int.max
         /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256.
         /// Further messages remain in the log.
         package var waiting = 256

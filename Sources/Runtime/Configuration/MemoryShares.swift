@@ -26,6 +26,9 @@ package struct MemoryShares {
     private static let bytesPerConsumer = 20 << 10
     /// Dividing ``groupBytes`` by this value gives the number of messages that one user's queue groups may track.
     private static let bytesPerGroupEntry = 1 << 10
+    /// A user may join one queue group per 48 KiB of memory. A group needs only several KB, but the node also keeps the
+    /// groups that were joined on its peers.
+    private static let bytesPerJoinedGroup = 48 << 10
 
     /// The hard limit on the number of topics: ``ShardSettings/TopicLimits/ceiling``.
     package let topicCeiling: Int
@@ -58,6 +61,8 @@ package struct MemoryShares {
     /// The memory for the read positions of one user's consumer groups on each event loop:
     /// ``ShardSettings/ConsumerSettings/groupPositionBytes``.
     package let groupPositionBytes: Int
+    /// The most queue groups that one user can join on each event loop: ``ShardSettings/GroupSettings/joinedPerUser``.
+    package let joinedGroups: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -92,6 +97,7 @@ package struct MemoryShares {
         loopQueueBytes = min(FrontSettings.defaultQueueBytes, max(bytes / 8 / loops, 8 << 20))
         // Allow at least 8 MiB, so that one group with 20,000 topics leaves room for the user's other groups.
         groupPositionBytes = min(ShardSettings().consumers.groupPositionBytes, max(bytes / 8 / loops, 8 << 20))
+        joinedGroups = max(bytes / loops / Self.bytesPerJoinedGroup, 256)
     }
 }
 

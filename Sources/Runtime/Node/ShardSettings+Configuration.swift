@@ -10,6 +10,7 @@ extension ShardSettings {
             (topics.limit, topics.ceiling) = (shares.topics, shares.topicCeiling)
             (consumers.limit, consumers.bytes) = (shares.consumers, shares.consumerBytes)
             (groups.memoryBytes, groups.entriesPerUser) = (shares.groupBytes, shares.groupEntries)
+            groups.joinedPerUser = shares.joinedGroups
             consumers.groupMessageBytes = shares.groupBytes
             consumers.groupPositionBytes = shares.groupPositionBytes
         }
