@@ -166,3 +166,12 @@ def test_the_number_of_queue_groups_depends_on_the_memory(node):
                 member.subscribe(topic, group=f"g{number}")
         with pytest.raises(Refused, match="at most 1024 groups"):
             eve.subscribe(topics[0], group="new")
+
+
+def test_the_memory_of_queries_depends_on_the_memory_of_the_node(node):
+    def sort(megabytes):
+        numbers = f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {100 * megabytes})"
+        return node.call("POST", "/api/v1/query", {"sql": f"{numbers} SELECT i FROM n ORDER BY randomblob(10000)"})
+
+    assert sort(2)[0] == 200
+    assert "16 MiB for one query" in str(sort(20)[1])

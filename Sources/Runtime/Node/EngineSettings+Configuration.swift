@@ -26,6 +26,9 @@ extension EngineSettings {
             backlogBytes = shares.backlogBytes
             logThread.backlogLimit = shares.backlogBytes
             (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
+            queries.memory = 2 * shares.queryBytes
+            queries.memoryPerUser = shares.queryBytes
+            queries.memoryPerQuery = min(queries.memoryPerQuery, shares.queryBytes)
         }
         logThread.scrubRate = configuration.scrubBytesPerSecond
         logThread.scrubInterval = configuration.scrubInterval

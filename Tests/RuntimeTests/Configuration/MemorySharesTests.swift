@@ -50,6 +50,13 @@ struct MemorySharesTests {
         #expect(limits == [8, 24, 64])
     }
 
+    @Test("limits the memory of a user's queries")
+    func queryMemory() {
+        let shares = [32, 384, 8_192].map { (size: Int) in MemoryShares(bytes: size << 20, loops: 2) }
+        let limits: [Int] = shares.map { $0.queryBytes >> 20 }
+        #expect(limits == [16, 48, 128])
+    }
+
     @Test("lowers the limits of a small node, and keeps room for admins above the reserve", arguments: [1, 1_024])
     func small(loops: Int) {
         let shares = MemoryShares(bytes: 32 << 20, loops: loops)
