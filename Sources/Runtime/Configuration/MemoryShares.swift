@@ -104,6 +104,10 @@ package struct MemoryShares {
         // more. Allow at least 16 MiB, so that a query can handle the largest messages.
         queryBytes = min(QuerySettings().memoryPerUser, max(bytes / 8, 16 << 20))
     }
+
+    /// The default of `limits.queries`: one query per 16 MiB of memory, from 16 to 64. Each query has a process, which
+    /// needs memory that ``queryBytes`` does not count.
+    static func defaultQueries(bytes: Int) -> Int { min(QuerySettings().queries, max(bytes >> 24, 16)) }
 }
 
 extension NodeConfiguration {

@@ -56,7 +56,7 @@ extension NodeConfiguration {
         package private(set) var queryRows = 1_000_000
         /// The maximum total size of the messages that a query reads; default 1 GiB.
         package private(set) var queryBytes = 1 << 30
-        /// The maximum number of concurrent queries on the node; default 64.
+        /// The maximum number of concurrent queries on the node; default 64, or fewer on a node with little memory.
         package private(set) var queries = 64
 
         package init() {}
@@ -90,6 +90,7 @@ extension NodeConfiguration {
             graphQLComplexity = try reader.number(.graphQLComplexity, in: 100...10_000_000) ?? graphQLComplexity
             queryRows = try reader.number(.queryRows, in: 1...1_000_000_000) ?? queryRows
             queryBytes = try reader.number(.queryBytes, in: 1_024...(1 << 50)) ?? queryBytes
+            if let memoryBytes { queries = MemoryShares.defaultQueries(bytes: memoryBytes) }
             queries = try reader.number(.queries, in: 1...10_000) ?? queries
             headFields = try reader.number(.headFields, in: 10...10_000) ?? headFields
         }

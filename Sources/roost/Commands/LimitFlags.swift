@@ -103,7 +103,7 @@ struct LimitFlags: ParsableArguments {
 
     @Option(
         help: ArgumentHelp(
-            "Maximum number of queries that the node runs at the same time. (default: 64)", valueName: "n"))
+            "Maximum number of queries that the node runs at the same time. (default: up to 64)", valueName: "n"))
     private var limitsQueries: String?
 
     /// The limits that were set.

@@ -25,6 +25,13 @@ struct NodeConfigurationTests {
         #expect(configuration.join.isEmpty && configuration.limits.messageBytes == 1 << 20)
     }
 
+    @Test("allows a small node fewer queries, unless their number is configured")
+    func fewerQueries() throws {
+        #expect(try configuration(yaml: "limits: {memory-bytes: 160000000}").limits.queries == 16)
+        #expect(try configuration(yaml: "limits: {memory-bytes: 2000000000}").limits.queries == 64)
+        #expect(try configuration(yaml: "limits: {memory-bytes: 160000000, queries: 64}").limits.queries == 64)
+    }
+
     @Test("gives the event loops of a small node smaller queues")
     func smallQueues() throws {
         let settings = FrontSettings(try configuration(flags: [.memoryBytes: ["160000000"]]))
