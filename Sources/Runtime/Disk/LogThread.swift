@@ -106,9 +106,13 @@ package final class LogThread: Sendable {
         }
         let reads = DiskMailbox<DiskRead?>()
         let readThread = Self.worker("roost-read", for: reads) { mailbox.put(.diskRead($0.perform(on: storage))) }
+        // The closure lives as long as the thread. If it captured `log`, that copy would keep the indexes of all
+        // recovered messages in memory, even after the messages are deleted.
+        let handover = Mutex<Log?>(log)
         let logThread = LinkThread(name: "roost-log") { [weak self] in
             var loop = LogLoop(
-                log: log, reads: ReadQueue(disk: reads), settings: settings, clocks: clocks, observer: observer)
+                log: handover.withLock { $0.take()! }, reads: ReadQueue(disk: reads), settings: settings,
+                clocks: clocks, observer: observer)
             loop.run(mailbox, syncs, compactions) { written in self?.backlog.subtract(written, ordering: .relaxed) }
             reads.put(nil)
         }

@@ -68,6 +68,29 @@ struct LogThreadTests {
         #expect(storage.contents.keys.contains { $0.hasPrefix("checkpoint") })
     }
 
+    @Test("frees a recovered topic when the topic is deleted")
+    func freesRecovered() throws {
+        var author = Author()
+        var earlier = try Log.open(storage).log
+        try earlier.store([author.creation()])
+        weak var definition: TopicDefinition?
+        func restart() throws -> LogThread {
+            let log = try Log.open(storage).log
+            definition = log.registry.topic(.news)
+            return LogThread(
+                log: log, storage: storage, clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) },
+                observer: notices)
+        }
+        func isInMemory() -> Bool { definition != nil }
+        let restarted = try restart()
+        let wasLoaded = isInMemory()
+        restarted.append([author.destruction()])
+        #expect(notices.durable(2))
+        let isKept = isInMemory()
+        #expect(wasLoaded && !isKept)
+        restarted.close()
+    }
+
     @Test("does its other work between slow reads")
     func slowReads() throws {
         let spent = Mutex(Duration.zero)
