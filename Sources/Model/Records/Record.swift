@@ -19,6 +19,7 @@ package final class Record: Sendable {
     /// - A message: its payload, its headers, and unusually long names and ids. A table row adds
     ///   ``Message/formerPayload`` and its access lists.
     /// - A topic creation: the topic's groups.
+    /// - A schedule creation: the schedule's action and its creator's rights.
     /// - Any other record: 0.
     package var payloadCount: Int { Int(storedPayloadCount) }
 
@@ -35,6 +36,7 @@ package final class Record: Sendable {
             switch self {
             case .message(let message): message.memorySize
             case .topic(.created(_, _, _, _, _, let groups, _)): groups.memorySize
+            case .schedule(.created(let schedule)): schedule.memorySize
             case .topic, .member, .departure, .schedule, .purge: 0
             }
         }

@@ -70,6 +70,17 @@ package struct Schedule: Equatable, Sendable {
         self.created = created
     }
 
+    /// The approximate memory that the schedule uses, in bytes.
+    var memorySize: Int {
+        // Short names and filters take far more space in memory than in encoded form.
+        var size = encodedSize + creator.groups.memorySize + creator.roles.memorySize
+        guard let narrowing = creator.narrowing else { return size }
+        for filters in [narrowing.read, narrowing.write, narrowing.manage] {
+            for filter in filters { size += MemoryLayout<TopicFilter>.stride + filter.memorySize }
+        }
+        return size
+    }
+
     /// When the schedule is next due after `time`; nil if never.
     package func due(after time: WallTime) -> WallTime? {
         switch timing {
