@@ -48,6 +48,15 @@ package final class SharedLedger: Sendable {
     /// the check needs no lock.
     let isFullForPeers = Atomic(false)
 
+    /// How often the settings of one owner's topics may change while the disk is full. Further changes are refused.
+    private static let fullDiskChangeLimit = 1_000
+
+    /// Whom a change counts against. Other users who may manage a topic cannot use up the changes of its owner.
+    private struct ChangeAccount: Hashable {
+        let owner: String
+        let isByOwnerOrAdmin: Bool
+    }
+
     private struct State {
         var sequencer: Sequencer
         var mailboxes: LoopMailboxes
@@ -56,6 +65,8 @@ package final class SharedLedger: Sendable {
         /// Whether clients can still delete topics while `diskProblem` is set. This is allowed when the disk is full,
         /// because deleting topics frees space.
         var allowsDeletions = false
+        /// How often the settings of topics have changed since the disk became full.
+        var changesOnFullDisk: [ChangeAccount: Int] = [:]
         /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster.
         var closed: String?
     }
@@ -90,6 +101,7 @@ package final class SharedLedger: Sendable {
         state.withLock {
             $0.diskProblem = problem
             $0.allowsDeletions = allowsDeletions
+            if problem == nil { $0.changesOnFullDisk = [:] }
         }
     }
 
@@ -157,6 +169,21 @@ package final class SharedLedger: Sendable {
     /// refused.
     package var deletionUnavailableReason: String? {
         state.withLock { $0.closed == nil && $0.allowsDeletions } ? nil : unavailableReason
+    }
+
+    /// Counts a change to a topic's settings if the disk is full. Returns false if the change must be refused.
+    ///
+    /// On a full disk, such changes bypass the limits of all queues. Without a limit of their own, they could use up
+    /// the disk's reserve and then the memory. Deletions need no limit, because nobody can create topics meanwhile.
+    func admitChange(of name: TopicName, isByOwnerOrAdmin: Bool) -> Bool {
+        state.withLock { state in
+            guard state.allowsDeletions, let topic = state.sequencer.registry.topic(name) else { return true }
+            let account = ChangeAccount(owner: topic.owner, isByOwnerOrAdmin: isByOwnerOrAdmin)
+            let count = state.changesOnFullDisk[account, default: 0]
+            guard count < Self.fullDiskChangeLimit else { return false }
+            state.changesOnFullDisk[account] = count + 1
+            return true
+        }
     }
 
     /// Returns an event loop's initial state. In the same atomic step, discards the records that are queued for the
@@ -294,6 +321,9 @@ package final class LoopLedger: Ledger, Sendable {
         isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
         if let reason = shared.deletionUnavailableReason { return .failure(.unavailable(reason)) }
+        guard shared.admitChange(of: name, isByOwnerOrAdmin: isByOwnerOrAdmin) else {
+            return .failure(.unavailable("this node's disk is too full for more changes: delete topics or free space"))
+        }
         return write(name) { sequencer, now, batch in
             sequencer.change(
                 name, retention: retention, permission: permission, authorizedBy: known,

@@ -83,6 +83,41 @@ struct SharedLedgerTests {
         #expect(successor?.generation == (isFull ? 2 : nil))
     }
 
+    @Test("limits the changes to each owner's topics while the disk is full")
+    func changesOnFullDisk() throws {
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let shared = SharedLedger(
+            sequencer: Sequencer(start: SequencerStart(origin: origin)), loops: 1, clock: { WallTime(milliseconds: 1) },
+            queues: WakeupRecorder { _ in })
+        let ledger = LoopLedger(shared: shared, loop: 0)
+        let (ann, bob) = (try TopicName("ann"), try TopicName("bob"))
+        for name in [ann, bob] {
+            let creation = TopicCreation(
+                name: name, kind: .stream, durability: .disk, owner: name.text, groups: [], settings: TopicSettings())
+            _ = try ledger.createTopic(creation).get()
+        }
+        func acceptedChanges(of name: TopicName, isByOwner: Bool) -> Int {
+            var count = 0
+            for _ in 0..<1_100 {
+                let result = ledger.changeTopic(
+                    name, retention: Retention(messages: 1), permission: nil, authorizedBy: nil,
+                    isByOwnerOrAdmin: isByOwner)
+                if case .success = result { count += 1 }
+                _ = ledger.drainMailbox()
+            }
+            return count
+        }
+        shared.setDiskProblem("the disk is full", allowsDeletions: true)
+        #expect(acceptedChanges(of: ann, isByOwner: false) == 1_000)
+        #expect(acceptedChanges(of: ann, isByOwner: true) == 1_000)
+        #expect(acceptedChanges(of: bob, isByOwner: true) == 1_000)
+        _ = try ledger.destroyTopic(bob, authorizedBy: nil).get()
+        shared.setDiskProblem(nil)
+        #expect(acceptedChanges(of: ann, isByOwner: true) == 1_100)
+        shared.setDiskProblem("the disk is full", allowsDeletions: true)
+        #expect(acceptedChanges(of: ann, isByOwner: true) == 1_000)
+    }
+
     @Test("refuses publishes while a loop is too far behind, and accepts them again afterwards")
     func behind() throws {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
