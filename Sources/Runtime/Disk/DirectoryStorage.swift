@@ -4,13 +4,13 @@ import Synchronization
 
 /// Storage in the files of one directory.
 ///
-/// Files are kept open between calls. A sync does not hold the lock, so appends and reads can continue during a sync.
+/// Recently used files stay open. A sync does not hold the lock, so appends and reads can continue during a sync.
 package final class DirectoryStorage: Storage {
     private let path: String
     /// The directory is kept open, so that syncing it cannot fail for lack of file descriptors. A failed sync would
     /// stop the log until the node restarts.
     private let directory: OpenFile
-    private let open = Mutex<[String: OpenFile]>([:])
+    private let open = Mutex(OpenFiles())
 
     /// Opens a directory, and creates it if it does not exist. Its parent must exist.
     package init(path: String) throws(StorageError) {
@@ -42,7 +42,7 @@ package final class DirectoryStorage: Storage {
             throw .system("cannot create \(name)")
         }
         let file = OpenFile(descriptor: descriptor)
-        open.withLock { $0[name] = file }
+        open.withLock { $0.keep(file, as: name, isWritten: true) }
     }
 
     package func allocate(_ name: String, size: Int) throws(StorageError) {
@@ -69,7 +69,7 @@ package final class DirectoryStorage: Storage {
     }
 
     package func append(_ bytes: [UInt8], to name: String) throws(StorageError) {
-        let file = try file(name)
+        let file = try file(name, isWritten: true)
         var written = 0
         while written < bytes.count {
             let count = bytes.withUnsafeBytes { write(file.descriptor, $0.baseAddress! + written, $0.count - written) }
@@ -124,14 +124,14 @@ package final class DirectoryStorage: Storage {
     }
 
     package func truncate(_ name: String, to size: Int) throws(StorageError) {
-        let file = try file(name)
+        let file = try file(name, isWritten: true)
         guard ftruncate(file.descriptor, size) == 0 else { throw .system("cannot truncate \(name)") }
     }
 
     package func remove(_ name: String) throws(StorageError) {
         // Unlink the file before closing it. In the opposite order, a reader could reopen the file in between, and its
         // open descriptor would keep the disk space allocated forever.
-        defer { _ = open.withLock { $0.removeValue(forKey: name) } }
+        defer { _ = open.withLock { $0.remove(name) } }
         guard unlink(full(name)) == 0 else {
             if errno == ENOENT { throw .missing(name) }
             throw .system("cannot remove \(name)")
@@ -143,7 +143,7 @@ package final class DirectoryStorage: Storage {
             if errno == ENOENT { throw .missing(name) }
             throw .system("cannot rename \(name)")
         }
-        open.withLock { $0[newName] = $0.removeValue(forKey: name) }
+        open.withLock { $0.rename(name, to: newName) }
     }
 
     package func link(_ name: String, as newName: String) throws(StorageError) {
@@ -160,21 +160,64 @@ package final class DirectoryStorage: Storage {
 
     private func full(_ name: String) -> String { "\(path)/\(name)" }
 
-    private func file(_ name: String) throws(StorageError) -> OpenFile {
+    private func file(_ name: String, isWritten: Bool = false) throws(StorageError) -> OpenFile {
         // Hold the lock from opening the file until its descriptor is stored. If another thread removed the file in
         // between, the descriptor would leak.
         try open.withLock { files throws(StorageError) in
-            if let known = files[name] { return known }
+            if let known = files[name] {
+                files.keep(known, as: name, isWritten: isWritten)
+                return known
+            }
             let descriptor = Glibc.open(full(name), O_RDWR | O_APPEND | O_CLOEXEC)
             guard descriptor >= 0 else {
                 if errno == ENOENT { throw .missing(name) }
                 throw .system("cannot open \(name)")
             }
             let file = OpenFile(descriptor: descriptor)
-            files[name] = file
+            files.keep(file, as: name, isWritten: isWritten)
             return file
         }
     }
+}
+
+/// The files that stay open between calls. A log can have more segments than the process has descriptors.
+///
+/// Files that were written are counted separately, so that reads never close a file that still needs a sync. A new
+/// descriptor might not report the failure of an earlier write.
+private struct OpenFiles: Sendable {
+    /// How many written files stay open, and how many others. Above it, the least recently used one is closed.
+    private static let limit = 32
+
+    private struct Use: Sendable {
+        let file: OpenFile
+        let isWritten: Bool
+        let number: Int
+    }
+
+    private var lastUses: [String: Use] = [:]
+    private var useCount = 0
+
+    init() {}
+
+    subscript(name: String) -> OpenFile? { lastUses[name]?.file }
+
+    /// Adds a file, or marks it as recently used.
+    mutating func keep(_ file: OpenFile, as name: String, isWritten: Bool) {
+        useCount += 1
+        let wasWritten = lastUses[name]?.isWritten
+        let use = Use(file: file, isWritten: isWritten || wasWritten == true, number: useCount)
+        lastUses[name] = use
+        guard wasWritten != use.isWritten else { return }
+        let similar = lastUses.filter { $0.value.isWritten == use.isWritten }
+        if similar.count > Self.limit, let oldest = similar.min(by: { $0.value.number < $1.value.number }) {
+            lastUses[oldest.key] = nil
+        }
+    }
+
+    /// Returns the removed file, so that the caller can close it without holding the lock.
+    mutating func remove(_ name: String) -> OpenFile? { lastUses.removeValue(forKey: name)?.file }
+
+    mutating func rename(_ name: String, to newName: String) { lastUses[newName] = lastUses.removeValue(forKey: name) }
 }
 
 /// A file descriptor that is closed when its last user releases it.

@@ -166,6 +166,29 @@ struct DataDirectoryTests {
         }
     }
 
+    @Test("keeps few files open, and never closes a written file to read another")
+    func descriptors() throws {
+        try TemporaryDirectory.with { path in
+            let storage = try DirectoryStorage(path: path)
+            for number in UInt8(0)..<200 {
+                try storage.create("\(number)")
+                try storage.append([number], to: "\(number)")
+            }
+            for number in UInt8(0)..<199 {
+                let bytes = try storage.read("\(number)", at: 0, count: 9)
+                #expect(bytes == [number])
+            }
+            // After `unlink`, the storage can reach a file only if it still has the file open.
+            var stillOpen: [Int] = []
+            for number in 0..<200 {
+                unlink("\(path)/\(number)")
+                if (try? storage.size(of: "\(number)")) != nil { stillOpen.append(number) }
+            }
+            #expect(stillOpen.count == 64)
+            #expect(stillOpen.last == 199)
+        }
+    }
+
     @Test("must be writable")
     func missing() {
         #expect(throws: StorageError.self) { _ = try DirectoryStorage(path: "/nonexistent/directory") }
