@@ -100,7 +100,7 @@ package final class Message: Sendable, Equatable {
     }
 
     /// Whether the message has neither an id nor a time to live, and is not a table row.
-    var isPlain: Bool {
+    package var isPlain: Bool {
         if case .plain = extras, case .none = messageID { true } else { false }
     }
 

@@ -10,6 +10,8 @@ package struct MessageIndexes: Sequence, Sendable {
     // Each topic is either in `singles` or in `full`, never in both.
     private var singles = CompactDictionary<TopicGeneration, SingleMessage>()
     private var full = CompactDictionary<TopicGeneration, MessageIndex>()
+    /// The fields of the newest ``CompactRecord``, which the next one may share.
+    private var lastCommonFields: CompactRecord.CommonFields?
 
     package init(deduplication: MessageIndex.Deduplication) { empty = MessageIndex(deduplication: deduplication) }
 
@@ -42,7 +44,7 @@ package struct MessageIndexes: Sequence, Sendable {
             } else {
                 var index = singles[key].map { expanded($0, of: key) }
                 defer {
-                    let single = index.flatMap { SingleMessage($0, empty: empty) }
+                    let single = compacted(index)
                     singles[key] = single
                     if single == nil { full[key] = index }
                 }
@@ -78,13 +80,13 @@ package struct MessageIndexes: Sequence, Sendable {
 
     /// Whether a topic's ring buffer holds the record with this local sequence number. Does not expand a compact index.
     func ring(of key: TopicGeneration, holds sequence: UInt64) -> Bool {
-        if case .inMemory(_, let only, _) = singles[key] { return only == sequence }
+        if let only = singles[key]?.sequenceInRing { return only == sequence }
         return full[key]?.ring?.record(at: sequence) != nil
     }
 
     /// Whether a topic has a ring buffer. Does not expand a compact index.
     func hasRing(_ key: TopicGeneration) -> Bool {
-        if case .inMemory = singles[key] { return true }
+        if singles[key]?.sequenceInRing != nil { return true }
         return full[key]?.ring != nil
     }
 
@@ -95,9 +97,21 @@ package struct MessageIndexes: Sequence, Sendable {
 
     /// Stores a topic's index in its smallest form.
     mutating func shrink(_ key: TopicGeneration) {
-        guard let single = full[key].flatMap({ SingleMessage($0, empty: empty) }) else { return }
+        guard let single = compacted(full[key]) else { return }
         full[key] = nil
         singles[key] = single
+    }
+
+    /// Converts `index` to the compact form. Returns nil if that would lose information.
+    private mutating func compacted(_ index: MessageIndex?) -> SingleMessage? {
+        guard let index else { return nil }
+        if let entry = CompactEntry(index, empty: empty) { return .onDisk(entry) }
+        guard let (sequenced, owner) = index.onlyMessageInRing else { return nil }
+        guard let compact = CompactRecord(sequenced, owner: owner, sharing: lastCommonFields) else {
+            return .wholeInMemory(sequenced.record, sequence: sequenced.sequence, owner: owner)
+        }
+        lastCommonFields = compact.common
+        return .inMemory(compact)
     }
 
     private func expanded(_ single: SingleMessage, of key: TopicGeneration) -> MessageIndex {
@@ -105,7 +119,10 @@ package struct MessageIndexes: Sequence, Sendable {
         case .onDisk(let stored):
             let partition = Partition(origin: stored.origin, generation: key.generation)
             return MessageIndex(only: stored.entry, in: partition, empty: empty)
-        case .inMemory(let record, let sequence, let owner):
+        case .inMemory(let compact):
+            let (sequenced, owner) = (compact.expanded(in: key), compact.common.owner)
+            return MessageIndex(onlyInRing: sequenced, sequenced.record.message!, owner: owner, empty: empty)
+        case .wholeInMemory(let record, let sequence, let owner):
             let sequenced = Sequenced(sequence: sequence, record: record)
             return MessageIndex(onlyInRing: sequenced, record.message!, owner: owner, empty: empty)
         }
@@ -116,24 +133,25 @@ package struct MessageIndexes: Sequence, Sendable {
 /// no flags.
 private enum SingleMessage: Sendable {
     case onDisk(CompactEntry)
-    /// The message of a memory topic. `owner` is the ``RecordBuffer/owner`` of the topic's ring buffer.
-    case inMemory(Record, sequence: UInt64, owner: String)
+    case inMemory(CompactRecord)
+    /// A message of a memory topic that does not fit into a ``CompactRecord``, such as one with headers. `owner` is the
+    /// ``RecordBuffer/owner`` of the topic's ring buffer.
+    case wholeInMemory(Record, sequence: UInt64, owner: String)
 
-    /// Converts `index` to the compact form. Returns nil if that would lose information.
-    init?(_ index: MessageIndex, empty: MessageIndex) {
-        if let entry = CompactEntry(index, empty: empty) {
-            self = .onDisk(entry)
-        } else if let (sequenced, owner) = index.onlyMessageInRing {
-            self = .inMemory(sequenced.record, sequence: sequenced.sequence, owner: owner)
-        } else {
-            return nil
+    /// The message's local sequence number; nil if the message is on disk.
+    var sequenceInRing: UInt64? {
+        switch self {
+        case .onDisk: nil
+        case .inMemory(let compact): compact.sequence
+        case .wholeInMemory(_, let sequence, _): sequence
         }
     }
 
     var timeAndSize: (time: HybridTime, size: Int) {
         switch self {
         case .onDisk(let stored): (stored.entry.time, Int(stored.entry.payloadSize))
-        case .inMemory(let record, _, _): (record.time, record.message!.size)
+        case .inMemory(let compact): (compact.time, compact.payload.count)
+        case .wholeInMemory(let record, _, _): (record.time, record.message!.size)
         }
     }
 }
