@@ -182,6 +182,30 @@ struct EventStreamTests {
         #expect(cursors[name("sensors/building-0")] == nil)
     }
 
+    @Test("does not encode all positions again when it omits a topic of a run that has ended")
+    func endedRuns() throws {
+        var topics: [(topic: TopicName, cursor: Cursor)] = []
+        var header: [UInt8] = []
+        // Only the first two topics are of node 1. Add topics until the flags say that the first one is omitted.
+        for number in 1_000..<1_600 where header.isEmpty || header[1] == 0 {
+            let origin = Origin(node: NodeID(rawValue: number < 1_002 ? 1 : 2), epoch: Epoch(rawValue: 1))
+            let cursor = Cursor([Partition(origin: origin, generation: 1): Cursor.completeOffset])
+            topics.append((topic: name("t\(number)"), cursor: cursor))
+            let eventID: String = try stream().get().live(topics) ?? ""
+            header = base64URLDecode(eventID.utf8) ?? []
+        }
+        var reader = ByteReader(header)
+        _ = try reader.u8()
+        let flags = try reader.u8()
+        _ = try reader.varint()
+        let originCount = try reader.varint()
+        let firstNode = try reader.u64()
+        #expect(flags == 1)
+        #expect(originCount == 2)
+        // The newest topic has taken the first position. So a new encoding would list node 2 first.
+        #expect(firstNode == 1)
+    }
+
     @Test("resumes a topic whose subscription was not active yet like a topic that does not fit into the id")
     func begun() throws {
         let some = try stream(["topics": "chat,other"]).get()

@@ -162,8 +162,12 @@ struct EventStreamPositions {
         for index in positions.indices { write(index) }
     }
 
+    /// Whether an encoded position refers to the origin, with an offset or with the mark for completely read runs.
     private func isUsed(_ origin: Origin) -> Bool {
-        positions.contains { position in position.cursor.offsets.keys.contains { $0.origin == origin } }
+        positions.contains { position in
+            if position.cursor.offsets.keys.contains(where: { $0.origin == origin }) { return true }
+            return position.cursor.completePartitions.contains { $0.origin == origin }
+        }
     }
 
     private mutating func remove(at index: Int) {
