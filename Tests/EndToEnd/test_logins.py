@@ -11,6 +11,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from bystanders import memory
 from cluster import LIMIT, Cluster, eventually
 from tokens import PASSWORD, login_flags, token
 
@@ -97,3 +98,12 @@ def test_a_user_without_roles_does_not_get_the_default_role(tmp_path):
         renewed = node.call("POST", "/api/v1/auth/refresh", token=first)[1]["data"]["token"]
         for each in (first, renewed):
             assert node.call("GET", "/api/v1/topics/news/messages", token=each)[0] == 403
+
+
+def test_a_node_without_users_spends_no_memory_on_a_password():
+    with Cluster(1) as cluster:
+        node = cluster[0]
+        before = memory(node, "VmHWM")
+        assert login(node, "127.0.0.1", "wrong")[0] == 401
+        # Hashing the password would take 32 MiB.
+        assert memory(node, "VmHWM") - before < 24 << 20

@@ -86,7 +86,8 @@ package struct UserFile: Sendable {
 
     /// Returns the user if name and password are correct. Takes equally long for unknown names and wrong passwords.
     package func authenticate(name: String, password: String) -> User? {
-        guard password.utf8.count <= Self.maximumPasswordBytes else { return nil }
+        // Hashing takes 32 MiB of memory. Without users, there are no names to hide, so it is skipped.
+        guard !users.isEmpty, password.utf8.count <= Self.maximumPasswordBytes else { return nil }
         let user = users[name]
         let isRight = (user?.password ?? PasswordHash.dummy).matches(password)
         return isRight ? user : nil
