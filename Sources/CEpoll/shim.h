@@ -2,6 +2,8 @@
 #define ROOST_CEPOLL_SHIM_H
 
 // System calls that Swift's Glibc module leaves out.
+#include <linux/sock_diag.h>
+#include <stdint.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
@@ -14,6 +16,19 @@
 static inline int roost_accept(int listener, struct sockaddr_storage *peer) {
     socklen_t length = sizeof *peer;
     return (int)syscall(SYS_accept4, listener, peer, &length, SOCK_NONBLOCK | SOCK_CLOEXEC);
+}
+
+// The kernel's memory for the buffers of a socket, in bytes.
+struct roost_socket_buffers {
+    uint32_t input, output;
+};
+
+// Returns zeros if the descriptor is not a socket. See sock_diag(7) for the fields.
+static inline struct roost_socket_buffers roost_socket_buffers_of(int descriptor) {
+    uint32_t memory[SK_MEMINFO_VARS] = {0};
+    socklen_t length = sizeof memory;
+    getsockopt(descriptor, SOL_SOCKET, SO_MEMINFO, memory, &length);
+    return (struct roost_socket_buffers){memory[SK_MEMINFO_RMEM_ALLOC], memory[SK_MEMINFO_WMEM_QUEUED]};
 }
 
 #endif

@@ -52,6 +52,10 @@ package struct MemoryShares {
     /// The most messages that one user's queue groups track on each event loop:
     /// ``ShardSettings/GroupSettings/entriesPerUser``.
     package let groupEntries: Int
+    /// The kernel's memory for one socket's unsent output: ``FrontSettings/OutputSettings/socketBytes``.
+    package let socketBytes: Int?
+    /// The kernel's memory for the output of closed connections: ``FrontSettings/OutputSettings/lingeringBytes``.
+    package let lingeringBytes: Int
     /// The memory for the history of all memory topics: ``LogSettings/ringsBytes``.
     package let ringsBytes: Int
     /// The limit of each queue of new records: ``EngineSettings/backlogBytes`` and ``LogThread/Settings/backlogLimit``.
@@ -90,6 +94,10 @@ package struct MemoryShares {
         // Allow at least 16,384 messages, which is enough for 256 members with 64 unacknowledged messages each. If a
         // user's groups exceed `groupEntries`, their members get only 2 messages at a time.
         groupEntries = max(groupBytes / Self.bytesPerGroupEntry, 16_384)
+        // One broadcast can fill all sockets before the memory guard reacts. From 8 GiB on, Linux's own limit of 4 MiB
+        // for each socket is low enough.
+        socketBytes = bytes < 8 << 30 ? max(bytes / 2_048, 128 << 10) : nil
+        lingeringBytes = bytes / 32
         // Give the ring buffers at least 8 MiB. Each user's share is one eighth of `ringsBytes`, and that share must be
         // large enough for the full history of one memory topic.
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))

@@ -75,6 +75,8 @@ extension FrontSettings {
         requestBurst = limits.requestBurst
         memoryLimit = limits.memoryBytes
         if let shares = configuration.memoryShares { queueBytes = shares.loopQueueBytes }
+        output.socketBytes = configuration.memoryShares?.socketBytes
+        output.lingeringBytes = configuration.memoryShares?.lingeringBytes ?? .max
         output.highWatermark = limits.outboundBytes
         output.lowWatermark = limits.outboundBytes / 4
         admission.headLimit = limits.headBytes

@@ -43,6 +43,7 @@ package final class FrontLoop {
     @exclusivity(unchecked) var flushQueue = FlushQueue()
     let directSender: DirectSender
     let sessionlessChannels = SessionlessChannels()
+    let lingering: LingeringSockets
     let headTimeouts: HeadTimeouts
     let handshakes: HandshakeScheduler
     let input: InputScheduler
@@ -103,7 +104,12 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
-        bufferGuard = settings.memoryLimit.map { BufferGuard(limit: $0, heapInUse: ProcessHeap.activeBytes) }
+        lingering = LingeringSockets(
+            on: eventLoop, countLimit: settings.output.lingeringSockets / start.location.loops,
+            byteLimit: settings.output.lingeringBytes / start.location.loops)
+        bufferGuard = settings.memoryLimit.map { limit in
+            BufferGuard(limit: limit) { ProcessHeap.activeBytes().addingWithSaturation(SocketMemory.lastTotal) }
+        }
         peerMessages = LoopPeerMessages(queueBytes: settings.queueBytes)
         reads = LoopReads(memory: settings.memoryLimit.map { $0 / start.location.loops })
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)

@@ -86,6 +86,13 @@ package struct FrontSettings: Sendable {
         package var highWatermark = 262_144
         /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
         package var lowWatermark = 65_536
+        /// How many unsent bytes the kernel accepts for one socket (`TCP_NOTSENT_LOWAT`). Bytes in flight do not count,
+        /// so this does not limit the throughput. Default nil, which keeps the system's setting.
+        package var socketBytes: Int?
+        /// How many closed connections may still be sending their output (``LingeringSockets``). Default 4,096.
+        package var lingeringSockets = 4_096
+        /// How much memory the output of these connections may use, in bytes. Default no limit.
+        package var lingeringBytes = Int.max
         /// How many bytes of unread replies a congested connection may have before the node stops reading from the
         /// client. Default 256 KiB.
         package let unreadReplyLimit = 262_144

@@ -13,11 +13,14 @@ package func raiseDescriptorLimit() -> Int {
 extension FrontSettings {
     /// Lowers the connection limit so that the process needs at most `descriptors` file descriptors.
     ///
-    /// Some descriptors are reserved for log files and peers. Others are reserved for turning clients away: even when
-    /// the node is full, it must accept a connection to send the refusal.
+    /// Some descriptors are reserved for log files, peers and ``LingeringSockets``. Others are reserved for turning
+    /// clients away: even when the node is full, it must accept a connection to send the refusal.
     package mutating func fit(descriptors: Int) {
         admission.connectionMargin = min(admission.connectionMargin, descriptors / 8)
-        let others = min(256, descriptors / 4) + BusSettings.unauthenticatedLimit(descriptors: descriptors)
+        output.lingeringSockets = min(output.lingeringSockets, descriptors / 32)
+        let others =
+            min(256, descriptors / 4) + BusSettings.unauthenticatedLimit(descriptors: descriptors)
+            + output.lingeringSockets
         admission.connectionLimit = min(
             admission.connectionLimit, max(1, descriptors - admission.connectionMargin - others))
     }

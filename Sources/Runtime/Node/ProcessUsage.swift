@@ -84,12 +84,17 @@ package final class ProcessUsage: Sendable {
 
     /// Resident pages and how many of them are shared (`proc_pid_statm(5)`).
     private static var residentPages: (all: UInt64, shared: UInt64)? {
-        guard let file = fopen("/proc/self/statm", "r") else { return nil }
+        let numbers = beginning(of: "/proc/self/statm")?.split(separator: " ").compactMap { UInt64($0) } ?? []
+        return numbers.count > 2 ? (numbers[1], numbers[2]) : nil
+    }
+
+    /// Returns the first 256 bytes of a text file; nil if it cannot be opened.
+    static func beginning(of path: String) -> String? {
+        guard let file = fopen(path, "r") else { return nil }
         defer { fclose(file) }
         var text = [UInt8](repeating: 0, count: 256)
         let count = fread(&text, 1, text.count, file)
-        let numbers = String(decoding: text[..<count], as: UTF8.self).split(separator: " ").compactMap { UInt64($0) }
-        return numbers.count > 2 ? (numbers[1], numbers[2]) : nil
+        return String(decoding: text[..<count], as: UTF8.self)
     }
 
     /// The number of open file descriptors. Since Linux 6.2, `stat` reports this number as the size of `/proc/self/fd`.

@@ -42,20 +42,23 @@ extension FrontLoop {
                 let session = memory(of: connection, branches: client.branchConnections)
             else { continue }
             var bytes = Self.idleBytes + session.bytes + client.heldBytes
+            bytes += client.transport?.descriptor.map(SocketMemory.bytes) ?? 0
             if case .channel(let context) = client.transport { bytes += tlsBytes(of: context.channel) }
             let memory = ConnectionMemory(user: session.user, address: client.address, bytes: bytes)
             candidates.append(
                 EvictionCandidate(id: ObjectIdentifier(client), target: .client(connection), memory: memory))
         }
         for socket in poller.clientSockets where socket.reader is Sniffer {
-            let memory = ConnectionMemory(user: "", address: socket.peer?.subscriber, bytes: Self.idleBytes)
+            let bytes = Self.idleBytes + SocketMemory.bytes(of: socket.descriptor)
+            let memory = ConnectionMemory(user: "", address: socket.peer?.subscriber, bytes: bytes)
             let target = EvictionTarget.socket(NIOLoopBound(socket, eventLoop: eventLoop))
             candidates.append(EvictionCandidate(id: ObjectIdentifier(socket), target: target, memory: memory))
         }
         for channel in sessionlessChannels.all {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
             let unsent = (try? channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
-            let bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + unsent + tlsBytes(of: channel)
+            var bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + unsent + tlsBytes(of: channel)
+            bytes += channel.descriptor.map(SocketMemory.bytes) ?? 0
             let address = NetworkAddress(channel.remoteAddress)?.subscriber
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
             candidates.append(
@@ -175,7 +178,7 @@ extension FrontLoop {
 
     private func isInEmergency(afterBuffering byteCount: Int) -> Bool {
         let isReached = bufferGuard?.isInEmergency(afterBuffering: byteCount, at: settings.clock().monotonic) {
-            Int(clamping: ProcessUsage.memory)
+            Int(clamping: ProcessUsage.memory) + SocketMemory.lastTotal
         }
         return isReached == true
     }

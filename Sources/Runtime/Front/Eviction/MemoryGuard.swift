@@ -29,9 +29,10 @@ package struct MemoryGuard: Sendable {
             (self.resident, self.inUse) = (resident, inUse)
         }
 
-        /// Measures this process.
+        /// Measures this process, including the kernel's buffers for its sockets.
         package static let process = Gauge(
-            resident: { Int(clamping: ProcessUsage.memory) }, inUse: { MemoryGuard.trimHeap() })
+            resident: { Int(clamping: ProcessUsage.memory) + SocketMemory.recentTotal() },
+            inUse: { MemoryGuard.trimHeap() + SocketMemory.measureTotal() })
     }
 
     private let mailbox = DiskMailbox<LoopSurvey.Event>()

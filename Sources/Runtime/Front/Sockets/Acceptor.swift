@@ -50,6 +50,7 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
                 Glibc.close(socket)
                 continue
             }
+            SocketMemory.include(socket)
             let front = fronts[nextFront]
             nextFront = (nextFront + 1) % fronts.count
             if front.eventLoop.inEventLoop {

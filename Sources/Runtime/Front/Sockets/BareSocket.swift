@@ -81,7 +81,7 @@ final class BareSocket: PolledSocket {
 
     func close(wasReset: Bool = false) {
         guard let reader = detach() else { return }
-        Glibc.close(descriptor)
+        loop.lingering.close(descriptor)
         reportEnd(to: reader, wasReset: wasReset)
     }
 
@@ -102,6 +102,7 @@ final class BareSocket: PolledSocket {
             try options?.setOption(.maxMessagesPerRead, value: 1)
             if !isReading { try options?.setOption(.autoRead, value: false) }
             loop.sessionlessChannels.register(opened, permit)
+            try opened.pipeline.syncOperations.addHandler(LingerHandler(descriptor, lingering: loop.lingering))
             for handler in handlers { try opened.pipeline.syncOperations.addHandler(handler) }
             if let action = onClose.take() { opened.closeFuture.assumeIsolated().whenComplete { _ in action() } }
         } catch {

@@ -64,6 +64,10 @@ package struct FrontListener: Sendable {
             guard Glibc.listen(descriptor, Self.backlog) == 0 else {
                 throw IOError(errnoCode: errno, reason: "listen")
             }
+            // Accepted sockets inherit this option. The node also works if the kernel does not support it.
+            if var bytes = front.confined?.settings.output.socketBytes.map({ CInt(clamping: $0) }) {
+                setsockopt(descriptor, CInt(IPPROTO_TCP), TCP_NOTSENT_LOWAT, &bytes, socklen_t(MemoryLayout<CInt>.size))
+            }
             let acceptor = Acceptor(descriptor, on: front.eventLoop, poller: poller, fronts: fronts, service: service)
             try pipeline.addHandler(acceptor)
             try poller.add(acceptor)

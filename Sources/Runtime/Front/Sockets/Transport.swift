@@ -19,15 +19,8 @@ enum Transport {
     /// The socket's descriptor; nil if it has closed.
     var descriptor: CInt? {
         switch self {
-        case .bare(let socket): return socket.reader == nil ? nil : socket.descriptor
-        case .channel(let context):
-            // We could call `withUnsafeTransportIfAvailable` here, but it is many times slower than this cast, because
-            // it casts to a constrained protocol type.
-            guard let core = context.channel as? any NIOTransportAccessibleChannelCore else { return nil }
-            func descriptor(of core: some NIOTransportAccessibleChannelCore) -> CInt? {
-                try? core.withUnsafeTransport { $0 as? CInt }
-            }
-            return descriptor(of: core)
+        case .bare(let socket): socket.reader == nil ? nil : socket.descriptor
+        case .channel(let context): context.channel.descriptor
         }
     }
 
@@ -92,5 +85,18 @@ enum Transport {
         case .bare(let socket): socket.close()
         case .channel(let context): context.close(promise: nil)
         }
+    }
+}
+
+extension Channel {
+    /// The descriptor of the channel's socket; nil if it has closed. Use it only on the channel's event loop.
+    var descriptor: CInt? {
+        // We could call `withUnsafeTransportIfAvailable` here, but it is many times slower than this cast, because it
+        // casts to a constrained protocol type.
+        guard let core = self as? any NIOTransportAccessibleChannelCore else { return nil }
+        func descriptor(of core: some NIOTransportAccessibleChannelCore) -> CInt? {
+            try? core.withUnsafeTransport { $0 as? CInt }
+        }
+        return descriptor(of: core)
     }
 }

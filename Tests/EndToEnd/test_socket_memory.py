@@ -1,0 +1,106 @@
+"""Clients that do not read fill the kernel's socket buffers. A container counts them, so the node must limit them."""
+
+import contextlib
+import json
+import socket
+from pathlib import Path
+
+import pytest
+
+from bystanders import MEBIBYTE
+from cluster import Cluster, eventually
+from crowd import address, closed, parsed, raise_own_limit, raw
+from live import LIMIT
+from tokens import auth_flags, token
+from wire import masked
+
+ROOT = token("root", ["admin"])
+MEMORY = 48 * MEBIBYTE
+# The response has about 100 KB, and needs no token.
+REQUEST = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n"
+LAST_REQUEST = REQUEST[:-2] + b"Connection: close\r\n\r\n"
+
+
+@pytest.fixture
+def small(tmp_path):
+    raise_own_limit()
+    with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {MEMORY}}}\n"), token=ROOT) as cluster:
+        yield cluster[0]
+
+
+def send_queues(node):
+    """The unsent bytes of each socket of the node's client port, including the sockets that the node has closed."""
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+    return [int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{address(node)[1]:04X}")]
+
+
+def slow_connection(node):
+    wire = socket.socket()
+    wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+    wire.settimeout(LIMIT)
+    wire.connect(address(node))
+    return wire
+
+
+def request_without_reading(node, request):
+    """Returns the socket when the response has begun, or the node has reset the connection."""
+    wire = slow_connection(node)
+    with contextlib.suppress(ConnectionError):
+        wire.sendall(request)
+        wire.recv(1, socket.MSG_PEEK)
+    return wire
+
+
+def subscribe_without_reading(node, stack, count, size):
+    """Opens `count` WebSockets, and publishes one message of `size` bytes to all of them."""
+    subscribe = {"id": 1, "method": "subscribe", "attributes": {"topicName": "news"}}
+    assert node.call("POST", "/api/v1/topics", {"name": "news"})[0] == 201
+    wires = []
+    for _ in range(count):
+        wire, stream = raw(node, f"/live?token={ROOT}", dial=slow_connection)
+        wires.append(stack.enter_context(wire))
+        stream.close()
+        wire.sendall(masked(0x81, json.dumps(subscribe).encode()))
+        while b'"subscribe"' not in wire.recv(4_096):
+            pass
+    node.call("POST", "/api/v1/topics/news/messages", {"message": "x" * size})
+    for wire in wires:
+        with contextlib.suppress(ConnectionError):
+            wire.recv(1, socket.MSG_PEEK)
+    return wires
+
+
+def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small):
+    with contextlib.ExitStack() as stack:
+        subscribe_without_reading(small, stack, 1_000, 60_000)
+        eventually("the buffers fit into the memory", lambda: sum(send_queues(small)) < MEMORY)
+        assert 0 < closed(small, "memory") < 1_000
+
+
+def test_a_small_node_gives_each_socket_a_small_buffer(small):
+    with contextlib.ExitStack() as stack:
+        subscribe_without_reading(small, stack, 5, 900_000)
+        assert 0 < max(send_queues(small)) < 300_000
+
+
+def test_finished_http_requests_leave_little_in_the_kernel(small):
+    with contextlib.ExitStack() as stack:
+        for _ in range(200):
+            stack.enter_context(request_without_reading(small, LAST_REQUEST))
+        eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, LIMIT)
+
+
+@pytest.mark.parametrize("size", [60_000, 900_000], ids=["bare socket", "channel"])
+def test_subscribers_that_hang_up_leave_little_in_the_kernel(small, size):
+    with contextlib.ExitStack() as stack:
+        for wire in subscribe_without_reading(small, stack, 100, size):
+            wire.shutdown(socket.SHUT_WR)
+        eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, LIMIT)
+
+
+def test_a_slow_client_gets_the_whole_response_after_the_node_has_closed(small):
+    with request_without_reading(small, LAST_REQUEST) as wire:
+        port = f":{wire.getsockname()[1]:04X} 04 "  # the state FIN_WAIT1
+        eventually("the node has closed its end", lambda: port in Path("/proc/net/tcp").read_text())
+        status, _, body = parsed(wire.makefile("rb").read())
+    assert status == 200 and "paths" in json.loads(body)
