@@ -229,10 +229,10 @@ struct DeliveryBacklogTests {
         #expect(!inputs.isFull)
     }
 
-    @Test("limits the bytes of waiting inputs")
-    func waitingBytes() {
-        var inputs = WaitingInputs()
-        for _ in 0..<64 { inputs.append(needing: 1, bytes: 1 << 20) {} }
+    @Test("limits the bytes of waiting inputs", arguments: [8, 64])
+    func waitingBytes(mebibytes: Int) {
+        var inputs = WaitingInputs(byteLimit: mebibytes << 20)
+        for _ in 0..<mebibytes { inputs.append(needing: 1, bytes: 1 << 20) {} }
         #expect(inputs.isFull)
         _ = inputs.removeNext(deliveredThrough: 1)
         #expect(!inputs.isFull)

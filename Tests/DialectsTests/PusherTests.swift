@@ -146,6 +146,16 @@ struct PusherWebhookTests {
         #expect((1..<50_000).contains(effects.count))
     }
 
+    @Test("drops events sooner on a small node")
+    func smallQueue() throws {
+        var webhooks = PusherWebhooks(
+            apps: [app], origin: Self.origin(2), at: WallTime(milliseconds: 0), queueBytes: 10_000)
+        var effects: [PusherWebhooks.Effect] = []
+        let event = PusherWebhookEvent(.cacheMiss, in: try app.settings.namespace.channel("cache-a"), of: app)
+        for _ in 0..<100 { webhooks.enqueue(event, at: .zero, into: &effects) }
+        #expect((1..<100).contains(effects.count))
+    }
+
     @Test("sends the event of a private channel at once during a flood in public channels")
     func publicFlood() throws {
         var (webhooks, effects) = (Self.webhooks(), [PusherWebhooks.Effect]())

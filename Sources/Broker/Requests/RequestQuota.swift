@@ -22,10 +22,11 @@ struct RequestQuota {
     private var total = Usage()
     private var users: [String: Usage] = [:]
 
-    init(count: Int, bytes: Int) {
+    /// - Parameter largestRequest: in bytes. A user's share has room for one such request, even if `bytes` is low.
+    init(count: Int, bytes: Int, largestRequest: Int) {
         limit = Usage(count: count, bytes: bytes)
         limitWithReserve = Usage(count: count * 2, bytes: bytes * 2)
-        share = Usage(count: count / 20, bytes: bytes / 20)
+        share = Usage(count: count / 20, bytes: max(bytes / 20, largestRequest))
     }
 
     func admits(bytes: Int, from user: String) -> Bool {

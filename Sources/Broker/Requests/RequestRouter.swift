@@ -49,7 +49,9 @@ package struct RequestRouter {
     package init(settings: ShardSettings, location: ShardLocation) {
         self.settings = settings
         self.location = location
-        quota = RequestQuota(count: settings.requests.perLoop, bytes: settings.requests.bytesPerLoop)
+        quota = RequestQuota(
+            count: settings.requests.perLoop, bytes: settings.requests.bytesPerLoop,
+            largestRequest: settings.messageBytes)
     }
 
     package var announcedCount: Int { counts.total }

@@ -31,6 +31,8 @@ package struct ShardSettings: Sendable {
     /// How long a client has to authenticate if it connects without a token; default 10 s. After this time, the
     /// connection is closed with code 1008.
     package var firstMessageLimit: Duration = .seconds(10)
+    /// The memory for the table writes that wait for row deletions, in bytes; default 64 MiB. See ``RowDeletions``.
+    package var waitingWriteBytes = 64 << 20
 
     package var connections = ConnectionSettings()
     package var reads = ReadSettings()
@@ -190,7 +192,7 @@ package struct ShardSettings: Sendable {
         /// of an event loop share this limit.
         package let perLoop = 10_000
         /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
-        package let bytesPerLoop = 64 << 20
+        package var bytesPerLoop = 64 << 20
         /// The maximum number of unanswered requests per responder; default 1,000. This is also the maximum number of
         /// unacknowledged queue group messages per connection.
         package var openPerConnection = 1_000

@@ -17,15 +17,15 @@ package struct WaitingInputs {
     /// The queue is full at this number of inputs. Inputs with `hasOwnLimit` do not count, because their number is
     /// limited elsewhere.
     private static let limit = 65_536
-    /// The queue also counts as full when its inputs add up to this many bytes: 64 MiB.
-    private static let byteLimit = 64 << 20
+    /// The queue also counts as full when its inputs add up to this many bytes.
+    private let byteLimit: Int
 
     private var inputs = Deque<(sequence: UInt64, bytes: Int, hasOwnLimit: Bool, run: () -> Void)>()
     /// The number of inputs that count towards `limit`.
     private var count = 0
     private var bytes = 0
 
-    package init() {}
+    package init(byteLimit: Int = 64 << 20) { self.byteLimit = byteLimit }
 
     package var isEmpty: Bool { inputs.isEmpty }
 
@@ -38,7 +38,7 @@ package struct WaitingInputs {
     ///
     /// The limit is soft: a full queue still accepts inputs. Do not force the oldest input to run just to make room.
     /// The loop would first have to deliver all records that the input depends on, which can take minutes.
-    package var isFull: Bool { count >= Self.limit || bytes >= Self.byteLimit }
+    package var isFull: Bool { count >= Self.limit || bytes >= byteLimit }
 
     /// Queues the closure `run`. It waits until the shard has delivered all records up to the local sequence number
     /// `sequence`.

@@ -8,7 +8,8 @@ final class RowDeleter {
 
     init(context: ShardContext) {
         self.context = context
-        rowDeletions = RowDeletions(readBytes: context.settings.reads.historyBytes)
+        rowDeletions = RowDeletions(
+            readBytes: context.settings.reads.historyBytes, byteLimit: context.settings.waitingWriteBytes)
     }
 
     // MARK: Calls that are passed on to `RowDeletions`

@@ -5,17 +5,17 @@ import Model
 /// A deletion takes time: the delete event includes the row's last value, and the node must read that value from the
 /// log. Later publishes wait, so that they do not overtake the deletion.
 package struct RowDeletions {
-    /// The memory limit for all delayed publishes, across all tables: 64 MiB. The per-connection limit alone cannot
+    /// The memory limit for all delayed publishes, across all tables, in bytes. The per-connection limit alone cannot
     /// bound this memory, because a publish stays queued after its connection has closed.
-    private static let byteLimit = 64 << 20
+    private let byteLimit: Int
     /// The approximate memory of a delayed publish without its payload.
     private static let overhead = 512
     /// The maximum size of a small deletion, in bytes. Even when `byteLimit` is reached, a small deletion is accepted
     /// if no other write is waiting for the same table. This way, one client cannot block everybody's deletions by
     /// using up `byteLimit`.
     private static let smallBytes = 1_024
-    /// The maximum of `rowCount`. With the default message size limit, these rows take at most 64 MiB.
-    private static let rowLimit = 64
+    /// The maximum of `rowCount`. With the default message size limit, these rows take at most `byteLimit`.
+    private var rowLimit: Int { max(1, byteLimit >> 20) }
 
     private let readBytes: Int
     /// The delayed publishes of each table. A table has an entry only while a publish is waiting.
@@ -28,7 +28,10 @@ package struct RowDeletions {
     private var waitingTables = ArrivalList<TopicName>()
 
     /// - Parameter readBytes: the maximum number of bytes to read when the last value of a row is looked up.
-    package init(readBytes: Int) { self.readBytes = readBytes }
+    package init(readBytes: Int, byteLimit: Int = 64 << 20) {
+        self.readBytes = readBytes
+        self.byteLimit = byteLimit
+    }
 
     /// Whether any writes to this table are waiting for a row to be deleted. New writes must then wait too.
     package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
@@ -38,8 +41,8 @@ package struct RowDeletions {
     ///
     /// - Parameter heldBytes: the memory that the write uses while it is queued.
     package func hasRoom(for draft: Draft, heldBytes: Int) -> Bool {
-        if let queue = queues[draft.topic] { return !queue.isFull && byteCount < Self.byteLimit }
-        return !draft.endsRow || heldBytes <= Self.smallBytes || byteCount < Self.byteLimit
+        if let queue = queues[draft.topic] { return !queue.isFull && byteCount < byteLimit }
+        return !draft.endsRow || heldBytes <= Self.smallBytes || byteCount < byteLimit
     }
 
     package mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
@@ -56,7 +59,7 @@ package struct RowDeletions {
     /// also start reads for other tables that are waiting.
     package mutating func readRows(of table: TopicName, through last: UInt64, _ topics: Topics, _ turn: inout Turn) {
         if isBlocking(table) { waitingTables.append(table) }
-        while rowCount < Self.rowLimit, let table = waitingTables.first(where: { _ in true }) {
+        while rowCount < rowLimit, let table = waitingTables.first(where: { _ in true }) {
             waitingTables.remove(table)
             guard let (index, key) = queues[table]?.nextReadable else { continue }
             waitingTables.append(table)

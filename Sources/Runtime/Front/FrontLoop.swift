@@ -53,7 +53,7 @@ package final class FrontLoop {
     )
 
     let reads: LoopReads
-    let queries = LoopQueries()
+    let queries: LoopQueries
     let presence = LoopPresence()
     let peerMessages: LoopPeerMessages
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
@@ -70,7 +70,7 @@ package final class FrontLoop {
     private var isDeliveryDue = false
     /// Whether ``deliver()`` is running.
     private var isDelivering = false
-    private var waitingInputs = WaitingInputs()
+    private var waitingInputs: WaitingInputs
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
@@ -111,6 +111,8 @@ package final class FrontLoop {
             BufferGuard(limit: limit) { ProcessHeap.activeBytes().addingWithSaturation(SocketMemory.lastTotal) }
         }
         peerMessages = LoopPeerMessages(queueBytes: settings.queueBytes)
+        queries = LoopQueries(queueBytes: settings.queueBytes)
+        waitingInputs = WaitingInputs(byteLimit: settings.queueBytes)
         reads = LoopReads(memory: settings.memoryLimit.map { $0 / start.location.loops })
         encoder = MessageEncoder(exchange: exchange, compressionThreshold: settings.output.compressionThreshold)
         ledger = start.ledger

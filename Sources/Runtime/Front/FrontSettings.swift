@@ -17,7 +17,8 @@ package struct FrontSettings: Sendable {
     package var requestBurst: Int?
     /// The memory limit of the process in bytes: see ``BufferGuard``. Default nil, which means no limit.
     package var memoryLimit: Int?
-    /// How many bytes of requests, replies and group messages may wait for one event loop. Default 64 MiB.
+    /// How many bytes of requests, replies and group messages may wait for one event loop. Default 64 MiB. The limits
+    /// of the loop's other queues are derived from this value.
     package var queueBytes = FrontSettings.defaultQueueBytes
     /// The value of ``queueBytes`` on a node with enough memory.
     static let defaultQueueBytes = 64 << 20

@@ -3,7 +3,7 @@ import Model
 
 extension ShardSettings {
     /// Takes the limits from the configuration.
-    init(_ configuration: NodeConfiguration) {
+    package init(_ configuration: NodeConfiguration) {
         self.init()
         messageBytes = configuration.limits.messageBytes
         if let shares = configuration.memoryShares {
@@ -13,6 +13,9 @@ extension ShardSettings {
             groups.joinedPerUser = shares.joinedGroups
             consumers.groupMessageBytes = shares.groupBytes
             consumers.groupPositionBytes = shares.groupPositionBytes
+            requests.bytesPerLoop = shares.loopQueueBytes
+            waitingWriteBytes = shares.loopQueueBytes
+            reads.totalRecentBytes = shares.loopQueueBytes / 2
         }
         connections.subscriptions = configuration.limits.subscriptions
         requestsPerSecond = configuration.limits.requestsPerSecond

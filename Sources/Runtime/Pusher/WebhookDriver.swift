@@ -25,7 +25,7 @@ final class WebhookDriver {
         (self.loop, self.clients, self.logger) = (loop, clients, logger)
         webhooks = PusherWebhooks(
             apps: loop.settings.pusherApps.filter { $0.settings.webhook != nil }, origin: loop.ledger.origin,
-            at: loop.settings.clock().wall)
+            at: loop.settings.clock().wall, queueBytes: loop.settings.queueBytes / 2)
         ticking = loop.eventLoop.scheduleRepeatedTask(initialDelay: Self.tick, delay: Self.tick) {
             [port = loop.port] _ in
             port.confined?.webhooks?.run { $0.advance(to: $1, into: &$2) }

@@ -85,6 +85,19 @@ struct RowDeletionsTests {
         #expect(finished == 800)
     }
 
+    @Test("keep fewer rows and writes on a small node")
+    func smallNode() {
+        var (deletions, turn) = (RowDeletions(readBytes: 1_000, byteLimit: 8 << 20), Turn())
+        for index in 0..<64 { append(.delete, "\(index)", to: &deletions) }
+        let reads = startReads(of: table, in: &deletions, &turn)
+        #expect(reads.count == 8)
+        var entry = PublishBatch.Entry(
+            connection: .number(1), reference: .named("b"), topic: table, acknowledgement: .accepted)
+        entry.heldBytes = 8 << 20
+        deletions.append(write([0x31], to: table), entry)
+        #expect(!deletions.hasRoom(for: write(Message.null, to: topic("other")), heldBytes: 2_000))
+    }
+
     @Test("give the room of a deleted table's rows to other tables")
     func rowsOfEndedTable() {
         var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())

@@ -36,6 +36,10 @@ struct NodeConfigurationTests {
     func smallQueues() throws {
         let settings = FrontSettings(try configuration(flags: [.memoryBytes: ["160000000"]]))
         #expect(settings.queueBytes == 10_000_000)
+        let shard = ShardSettings(try configuration(flags: [.memoryBytes: ["160000000"]]))
+        #expect(shard.requests.bytesPerLoop == 10_000_000)
+        #expect(shard.waitingWriteBytes == 10_000_000)
+        #expect(shard.reads.totalRecentBytes == 5_000_000)
     }
 
     @Test("prefers flags to the environment, and the environment to the file")

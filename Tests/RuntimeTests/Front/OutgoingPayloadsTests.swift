@@ -42,6 +42,15 @@ struct OutgoingPayloadsTests {
         #expect(largeCount == 64 && (10_000..<20_000).contains(smallCount))
     }
 
+    @Test("have room for the largest message on the smallest node")
+    func smallNode() throws {
+        var payloads = OutgoingPayloads(limit: 8 << 20)
+        let largest = try request(bytes: NodeConfiguration.Limits.largestMessage)
+        let toBusy = (0..<10).count { _ in payloads.admit(largest, to: busy) }
+        let toIdle = (0..<10).count { _ in payloads.admit(largest, to: idle) }
+        #expect(toBusy == 3 && toIdle == 2)
+    }
+
     @Test("never overtake a refused message for the same group member")
     func order() throws {
         var payloads = OutgoingPayloads()

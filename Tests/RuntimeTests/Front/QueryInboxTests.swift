@@ -30,9 +30,9 @@ struct QueryInboxTests {
 
     @Test("returns its oldest results during a pause if it is full")
     func full() {
-        var inbox = QueryInbox()
+        var inbox = QueryInbox(byteLimit: 8 << 20)
         _ = inbox.startPause()
-        for number in 1...3 as ClosedRange<UInt64> { add(number, bytes: QueryInbox.byteLimit / 2, to: &inbox) }
+        for number in 1...3 as ClosedRange<UInt64> { add(number, bytes: 4 << 20, to: &inbox) }
         let during = drain(&inbox)
         #expect(during == [1, 2])
     }

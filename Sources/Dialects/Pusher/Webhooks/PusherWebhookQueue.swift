@@ -8,9 +8,9 @@ import Model
 /// Anybody can cause events in public channels. Those events have a separate queue, so that a flood of them cannot push
 /// out the events of other channels. If both queues are long, a request takes half of its events from each.
 struct PusherWebhookQueue {
-    /// The maximum size of each of the two queues (for public channels and for other channels): 32 MiB, or about
-    /// 100,000 events without data. Further events are dropped.
-    static let byteLimit = 32 << 20
+    /// The maximum size of each of the two queues (for public channels and for other channels), in bytes. 32 MiB
+    /// are about 100,000 events without data. Further events are dropped.
+    private let byteLimit: Int
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
     /// How long to retry a failed request before dropping its events. The period starts when the request's oldest event
@@ -32,7 +32,7 @@ struct PusherWebhookQueue {
         private var entries: Deque<Entry> = []
         private(set) var bytes = 0
 
-        mutating func append(_ entry: Entry) -> Bool {
+        mutating func append(_ entry: Entry, within byteLimit: Int) -> Bool {
             guard bytes + entry.event.size <= byteLimit else { return false }
             entries.append(entry)
             bytes += entry.event.size
@@ -59,7 +59,10 @@ struct PusherWebhookQueue {
         var due: MonotonicTime?
     }
 
-    init(app: PusherApp) { self.app = app }
+    init(app: PusherApp, byteLimit: Int) {
+        self.app = app
+        self.byteLimit = byteLimit
+    }
 
     /// Whether a request is in flight or is ready to be sent. A failed request that waits for its retry does not count.
     var isBusy: Bool { batch.map { $0.due == nil } ?? (publicEvents.bytes + signedEvents.bytes > 0) }
@@ -68,7 +71,8 @@ struct PusherWebhookQueue {
     mutating func append(_ event: PusherWebhookEvent, at now: MonotonicTime) -> Bool {
         eventCount += 1
         let entry = (event, eventCount, now)
-        return event.isPublic ? publicEvents.append(entry) : signedEvents.append(entry)
+        if event.isPublic { return publicEvents.append(entry, within: byteLimit) }
+        return signedEvents.append(entry, within: byteLimit)
     }
 
     /// Returns the request to send now, if any. Each attempt gets a new timestamp, because receivers reject requests

@@ -37,12 +37,15 @@ package struct PusherWebhooks {
         case dropped(count: Int)
     }
 
-    /// - Parameter apps: the apps that have a webhook.
-    package init(apps: [PusherApp], origin: Origin, at now: WallTime) {
+    /// - Parameters:
+    ///   - apps: the apps that have a webhook.
+    ///   - queueBytes: the maximum size of each of an app's two queues.
+    package init(apps: [PusherApp], origin: Origin, at now: WallTime, queueBytes: Int = 32 << 20) {
         self.origin = origin
         startTime = now
         changes = PusherChannelChanges(apps: apps)
-        queues = Dictionary(apps.map { ($0.settings.id, PusherWebhookQueue(app: $0)) }) { first, _ in first }
+        let pairs = apps.map { ($0.settings.id, PusherWebhookQueue(app: $0, byteLimit: queueBytes)) }
+        queues = Dictionary(pairs) { first, _ in first }
     }
 
     /// Whether a request is in flight or about to be sent.

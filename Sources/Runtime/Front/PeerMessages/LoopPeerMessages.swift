@@ -3,11 +3,12 @@ import Model
 
 /// Carries messages between a shard and the other event loops, on this node and on its peers. Confined to one loop.
 final class LoopPeerMessages {
-    private var outgoingPayloads = OutgoingPayloads()
+    private var outgoingPayloads: OutgoingPayloads
     private var groupInbox: GroupInbox
 
     /// - Parameter queueBytes: ``FrontSettings/queueBytes``.
     init(queueBytes: Int) {
+        outgoingPayloads = OutgoingPayloads(limit: queueBytes)
         // Budget 512 bytes for each delivery, because it needs memory even if its payload is tiny.
         groupInbox = GroupInbox(portion: DeliveryTurn.slice, byteLimit: queueBytes, deliveryLimit: queueBytes / 512)
     }

@@ -18,12 +18,12 @@ package struct OutgoingPayloads {
         let node: NodeID
         let isForSmallRequests: Bool
 
-        /// The lane's limit in bytes. The limit for large messages, 32 MiB, is more than a node's send queue can hold.
-        var byteLimit: Int { isForSmallRequests ? 16 << 20 : 32 << 20 }
+        /// The lane's limit in bytes. By default, large messages get 32 MiB: more than a node's send queue can hold.
+        func byteLimit(of limit: Int) -> Int { isForSmallRequests ? limit / 4 : limit / 2 }
 
         /// A second limit, on the bytes in all lanes together. Once it is reached, this lane refuses messages. Lanes
-        /// for small requests get an extra 16 MiB, so that other messages cannot crowd out those requests.
-        var totalByteLimit: Int { isForSmallRequests ? 80 << 20 : 64 << 20 }
+        /// for small requests get an extra quarter, so that other messages cannot crowd out those requests.
+        func totalByteLimit(of limit: Int) -> Int { isForSmallRequests ? limit + limit / 4 : limit }
 
         init(for message: PeerMessage, to node: NodeID) {
             self.node = node
@@ -53,6 +53,8 @@ package struct OutgoingPayloads {
     /// The approximate size of an encoded message without its payload.
     private static let overhead = 256
 
+    /// The limit for all lanes together, in bytes, without the reserve for small requests.
+    private let limit: Int
     /// The size of the messages that this loop has passed to the control plane. A message counts until the control
     /// plane confirms that it has handled the message.
     private var bytes: [Lane: Int] = [:]
@@ -65,7 +67,8 @@ package struct OutgoingPayloads {
     /// event loop has returned it to the group.
     private var refusedCounts: [Member: Int] = [:]
 
-    package init() {}
+    /// - Parameter limit: in bytes. It must be at least 4 MiB, or a lane could fill up before a confirmation is due.
+    package init(limit: Int = 64 << 20) { self.limit = limit }
 
     /// Counts a message to another node towards the size limits. Returns false if there is no room. The loop must then
     /// return the message to the broker instead of sending it, and call ``noteReturn(of:refusedFor:)``.
@@ -75,7 +78,8 @@ package struct OutgoingPayloads {
         switch message {
         case .request, .work, .consumer(.assigned):
             let lane = Lane(for: message, to: node)
-            let hasRoom = bytes[lane, default: 0] < lane.byteLimit && totalBytes < lane.totalByteLimit
+            let hasRoom =
+                bytes[lane, default: 0] < lane.byteLimit(of: limit) && totalBytes < lane.totalByteLimit(of: limit)
             if let member = Member(receiving: message, on: node), !hasRoom || refusedCounts[member] != nil {
                 refusedCounts[member, default: 0] += 1
                 return false

@@ -4,7 +4,10 @@ import Model
 /// Runs the SQL queries of an event loop's sessions, and passes their results to the shard. Confined to that loop.
 final class LoopQueries {
     private var running: [QueryID: any QueryHandle] = [:]
-    private var inbox = QueryInbox()
+    private var inbox: QueryInbox
+
+    /// - Parameter queueBytes: ``FrontSettings/queueBytes``.
+    init(queueBytes: Int) { inbox = QueryInbox(byteLimit: queueBytes) }
 
     /// Starts a query. It counts towards the quota of `owner`.
     func start(_ id: QueryID, _ task: QueryTask, for owner: QuotaOwner, on loop: FrontLoop) {

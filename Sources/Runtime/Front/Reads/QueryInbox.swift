@@ -3,9 +3,9 @@ import DequeModule
 
 /// Holds query results while the event loop pauses to check its sockets. Results leave in arrival order.
 package struct QueryInbox {
-    /// The maximum total size of the waiting results: 64 MiB. At this limit, the loop handles results even during a
+    /// The maximum total size of the waiting results, in bytes. At this limit, the loop handles results even during a
     /// pause, until the inbox has room again.
-    package static let byteLimit = 64 << 20
+    private let byteLimit: Int
     /// The approximate memory of a result without its rows, in bytes.
     private static let overhead = 1_024
 
@@ -13,7 +13,7 @@ package struct QueryInbox {
     private var bytes = 0
     private var isPaused = false
 
-    package init() {}
+    package init(byteLimit: Int = 64 << 20) { self.byteLimit = byteLimit }
 
     /// - Parameter rowBytes: the approximate memory of the result's rows.
     package mutating func append(_ result: Result<QueryChunk, Refusal>, of id: QueryID, rowBytes: Int) {
@@ -23,7 +23,7 @@ package struct QueryInbox {
 
     /// Removes and returns the oldest result. During a pause, it returns nil unless the inbox is full.
     package mutating func next() -> (QueryID, Result<QueryChunk, Refusal>)? {
-        guard !isPaused || bytes >= Self.byteLimit, let first = results.popFirst() else { return nil }
+        guard !isPaused || bytes >= byteLimit, let first = results.popFirst() else { return nil }
         bytes -= first.bytes
         return (first.id, first.result)
     }
