@@ -6,13 +6,14 @@ final class NumberingHandler {
     private let authorizer: Authorizer
     private let reads: ReadScheduler
     private var reports = OrderReports()
-    private var peerOrders = PeerOrders()
+    private var peerOrders: PeerOrders
     private var lookups = BookmarkLookups()
 
     init(context: ShardContext, authorizer: Authorizer, reads: ReadScheduler) {
         self.context = context
         self.authorizer = authorizer
         self.reads = reads
+        peerOrders = PeerOrders(byteLimit: context.settings.peerOrderBytes)
     }
 
     func readNumbered(

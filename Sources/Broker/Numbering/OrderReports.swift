@@ -84,9 +84,18 @@ package struct PeerOrders {
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
     private var older: [Key: [Int: ArrivalOrder]] = [:]
     private var newerSize = 0
+    /// The approximate memory of the entries in `newer`, beyond what `newerSize` counts.
+    private var newerOverheadBytes = 0
     private var newerSince = MonotonicTime.zero
 
-    /// The size at which the table `newer` counts as full: about 40 MB of memory. The table's size is the sum of
+    /// The approximate memory limit of both tables together. The table `newer` is full at half of it.
+    private let byteLimit: Int
+
+    /// The approximate memory of an entry's key and containers, in bytes, without the topic's name.
+    private static let entryBytes = 512
+    /// The approximate memory for each unit of ``ArrivalOrder/size``, in bytes, including spare capacity.
+    private static let unitBytes = 56
+    /// The size at which the table `newer` counts as full even below `byteLimit`. The table's size is the sum of
     /// ``ArrivalOrder/size`` over its entries.
     private static let sizeLimit = 1_000_000
     private static let ageLimit = Duration.seconds(3_600)
@@ -96,15 +105,22 @@ package struct PeerOrders {
         let issuer: Partition
     }
 
-    package init() {}
+    package init(byteLimit: Int = .max) { self.byteLimit = byteLimit }
+
+    private var isNewerFull: Bool {
+        let bytes: Int = newerSize * Self.unitBytes + newerOverheadBytes
+        return newerSize > Self.sizeLimit || bytes > byteLimit / 2
+    }
 
     package mutating func append(
         _ report: ArrivalOrder, of topic: TopicName, from issuer: Partition, loop: Int, at now: MonotonicTime
     ) {
-        if newerSize > Self.sizeLimit || now - newerSince > Self.ageLimit {
+        if isNewerFull || now - newerSince > Self.ageLimit {
             (older, newer, newerSize, newerSince) = (newer, [:], 0, now)
+            newerOverheadBytes = 0
         }
         let key = Key(topic: topic, issuer: issuer)
+        if newer[key]?[loop] == nil { newerOverheadBytes += Self.entryBytes + topic.text.utf8.count }
         newerSize -= newer[key]?[loop]?.size ?? 0
         var order = newer[key]?.removeValue(forKey: loop) ?? older[key]?.removeValue(forKey: loop) ?? report
         order.append(report)

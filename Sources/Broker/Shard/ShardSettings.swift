@@ -33,6 +33,8 @@ package struct ShardSettings: Sendable {
     package var firstMessageLimit: Duration = .seconds(10)
     /// The memory for the table writes that wait for row deletions, in bytes; default 64 MiB. See ``RowDeletions``.
     package var waitingWriteBytes = 64 << 20
+    /// The memory for ``PeerOrders``, in bytes. By default, only the number of their elements is limited.
+    package var peerOrderBytes = Int.max
 
     package var connections = ConnectionSettings()
     package var reads = ReadSettings()

@@ -67,6 +67,8 @@ package struct MemoryShares {
     package let groupPositionBytes: Int
     /// The most queue groups that one user can join on each event loop: ``ShardSettings/GroupSettings/joinedPerUser``.
     package let joinedGroups: Int
+    /// The memory for the order in which messages reached other nodes: ``ShardSettings/peerOrderBytes``.
+    package let peerOrderBytes: Int
     /// The memory for one user's queries: ``QuerySettings/memoryPerUser``. All users together get twice as much.
     package let queryBytes: Int
 
@@ -108,6 +110,7 @@ package struct MemoryShares {
         // Allow at least 8 MiB, so that one group with 20,000 topics leaves room for the user's other groups.
         groupPositionBytes = min(ShardSettings().consumers.groupPositionBytes, max(bytes / 8 / loops, 8 << 20))
         joinedGroups = max(bytes / loops / Self.bytesPerJoinedGroup, 256)
+        peerOrderBytes = bytes / 16
         // Queries run in processes of their own, so they use what a container has beyond `bytes`: by default, a third
         // more. Allow at least 16 MiB, so that a query can handle the largest messages.
         queryBytes = min(QuerySettings().memoryPerUser, max(bytes / 8, 16 << 20))

@@ -15,6 +15,7 @@ extension ShardSettings {
             consumers.groupPositionBytes = shares.groupPositionBytes
             requests.bytesPerLoop = shares.loopQueueBytes
             waitingWriteBytes = shares.loopQueueBytes
+            peerOrderBytes = shares.peerOrderBytes
             reads.totalRecentBytes = shares.loopQueueBytes / 2
         }
         connections.subscriptions = configuration.limits.subscriptions

@@ -41,6 +41,18 @@ struct OrderReportsTests {
         #expect(cursor(1) != nil && cursor(1, of: second) == nil)
     }
 
+    @Test("are forgotten when the reports of many other topics fill their memory", arguments: [1, 300])
+    mutating func memory(topicCount: Int) {
+        orders = PeerOrders(byteLimit: 256_000)
+        deliverMessage(from: first, after: .zero)
+        for number in 0..<300 {
+            let name = topic(String(repeating: "x", count: 250) + "\(number % topicCount)")
+            orders.append(ArrivalOrder(from: Cursor()), of: name, from: first, loop: 0, at: .zero)
+        }
+        let expected: Cursor? = topicCount == 1 ? Cursor([first: 1]) : nil
+        #expect(cursor(1) == expected)
+    }
+
     @Test("are kept for more than an hour, and then forgotten")
     mutating func age() {
         deliverMessage(from: first, after: .zero)

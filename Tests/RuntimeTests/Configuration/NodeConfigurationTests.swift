@@ -39,6 +39,7 @@ struct NodeConfigurationTests {
         let shard = ShardSettings(try configuration(flags: [.memoryBytes: ["160000000"]]))
         #expect(shard.requests.bytesPerLoop == 10_000_000)
         #expect(shard.waitingWriteBytes == 10_000_000)
+        #expect(shard.peerOrderBytes == 10_000_000)
         #expect(shard.reads.totalRecentBytes == 5_000_000)
     }
 
