@@ -1,4 +1,5 @@
 import Broker
+import Clustering
 import Journal
 
 /// Divides a node's memory among the kinds of stored data. When memory runs low, the node can close connections, but
@@ -60,6 +61,8 @@ package struct MemoryShares {
     package let ringsBytes: Int
     /// The limit of each queue of new records: ``EngineSettings/backlogBytes`` and ``LogThread/Settings/backlogLimit``.
     package let backlogBytes: Int
+    /// The size of the unsynced records at which peers must stop sending: ``ReplicationSettings/unsyncedBytes``.
+    package let unsyncedBytes: Int
     /// The memory for the messages that wait for each event loop: ``FrontSettings/queueBytes``.
     package let loopQueueBytes: Int
     /// The memory for the read positions of one user's consumer groups on each event loop:
@@ -105,6 +108,8 @@ package struct MemoryShares {
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
         // The queues of the log, the event loops and the control plane hold the same records, so one share covers all.
         backlogBytes = min(LoopMailboxes.defaultLimit, max(bytes / 8, 16 << 20))
+        // This node's own publishers stop at `backlogBytes`. Leave some room for the records of peers.
+        unsyncedBytes = min(ReplicationSettings().unsyncedBytes, backlogBytes + backlogBytes / 4)
         // Allow at least 8 MiB, which is twice the size of the longest answer to a request.
         loopQueueBytes = min(FrontSettings.defaultQueueBytes, max(bytes / 8 / loops, 8 << 20))
         // Allow at least 8 MiB, so that one group with 20,000 topics leaves room for the user's other groups.

@@ -80,6 +80,7 @@ package final class Engine: Sendable {
         var replication = ReplicationSettings()
         replication.replicas = settings.replicas
         replication.minimumMembers = settings.join.isEmpty ? 1 : 2
+        replication.unsyncedBytes = settings.unsyncedBytes
         replication.versions = settings.versions
         replication.frameLimit = BusSettings().frameLimit
         let local = try LocalMember(

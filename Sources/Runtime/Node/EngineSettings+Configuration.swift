@@ -24,6 +24,7 @@ extension EngineSettings {
             logThread.indexBytes = shares.indexBytes
             log.ringsBytes = shares.ringsBytes
             backlogBytes = shares.backlogBytes
+            unsyncedBytes = shares.unsyncedBytes
             logThread.backlogLimit = shares.backlogBytes
             (sequencer.capacity, log.recentLimit) = (shares.messageIDs, shares.messageIDs)
             queries.memory = 2 * shares.queryBytes

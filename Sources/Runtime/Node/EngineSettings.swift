@@ -28,6 +28,8 @@ package struct EngineSettings: Sendable {
     package var versions = WireVersions.spoken
     /// How many bytes of records may wait for an event loop, or for the control plane. Default 64 MiB.
     package var backlogBytes = LoopMailboxes.defaultLimit
+    /// See ``ReplicationSettings/unsyncedBytes``.
+    package var unsyncedBytes = ReplicationSettings().unsyncedBytes
     package var sequencer = SequencerSettings()
     package var log = LogSettings()
     package var logThread = LogThread.Settings()

@@ -34,6 +34,8 @@ struct MemorySharesTests {
         let shares = [32, 384, 8_192].map { (size: Int) in MemoryShares(bytes: size << 20, loops: 2) }
         let limits: [Int] = shares.map { $0.backlogBytes >> 20 }
         #expect(limits == [16, 48, 64])
+        let limitsForPeers: [Int] = shares.map { $0.unsyncedBytes >> 20 }
+        #expect(limitsForPeers == [20, 60, 64])
     }
 
     @Test("limits the queues of each event loop by the memory")
