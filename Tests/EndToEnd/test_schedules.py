@@ -267,6 +267,21 @@ def test_a_user_who_has_lost_rights_cannot_read_through_the_reports_of_her_query
     assert not reports(topics={"read": ["$schedules"], "write": ["salaries"]})
 
 
+def test_a_schedule_does_not_recreate_a_deleted_private_row_as_a_public_one(guarded, dashboard):
+    with live(guarded, guarded.token) as admin:
+        admin.create("bonuses", kind="table")
+        admin.publish("bonuses", 1, key="bob", readers={"users": ["bob"]})
+        admin.publish("bonuses", None, key="bob")
+        board = dashboard(guarded, guarded.token)
+        write = {"topic": "bonuses", "key": "bob", "message": "SECRET"}
+        made = add(guarded, name="bonus", interval=1_000, publish=write)
+        while (told := board.receive())["schedule_id"] != made["id"]:
+            pass
+        assert guarded.call("DELETE", f"/api/v1/schedules/{made['id']}")[0] == 200
+        assert "SECRET" not in json.dumps(admin.history("bonuses"))
+        assert told["code"] == "PERMISSION_DENIED"
+
+
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
     assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
     board = dashboard(guarded, token("ann", roles=["user"]))

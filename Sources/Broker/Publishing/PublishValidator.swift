@@ -84,9 +84,10 @@ package final class PublishValidator {
     {
         let message = try RowMessage(publish)
         if let refusal = context.checkLength(of: "key", message.key) { throw refusal }
-        let draft = RowDraft(
+        var draft = RowDraft(
             readers: publish.readers, rights: context.access.rowRights(on: definition, for: principal),
             writer: context.access.isAdmin(principal) ? nil : principal, owner: definition.owner)
+        draft.isScheduled = publish.scheduledAt != nil
         return (message, draft)
     }
 }

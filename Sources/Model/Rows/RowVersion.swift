@@ -103,6 +103,8 @@ package struct RowDraft: Sendable {
     /// If this change deletes the row: the value that the row had before. Subscribers receive this value with the
     /// deletion.
     package var former: FormerRow?
+    /// Whether a schedule makes this write. A schedule cannot set readers, so it must not recreate a private row.
+    package var isScheduled = false
 
     package init(
         readers: Readers, rights: PermissionMask.Rights, writer: Principal?, owner: String = "",
