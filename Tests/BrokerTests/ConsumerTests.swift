@@ -124,6 +124,31 @@ struct ConsumerTests {
         #expect(bench.lines(client) == ["#1 7"])
     }
 
+    @Test("drops a waiting row that its new token may not read")
+    func hiddenRow() {
+        bench.create("t", kind: .table)
+        let client = subscriber(.atLeastOnce, to: "t", window: 1)
+        func logIn(groups: [String]) {
+            bench.send(.authenticate(token: "token"), from: client)
+            let reference = bench.verifications.removeFirst().reference
+            let principal = Principal(user: "carol", groups: groups, roles: ["user"])
+            bench.run { $0.verified(client, reference, .success(principal), at: bench.now, into: &$1) }
+            bench.runUntilIdle()
+        }
+        logIn(groups: ["board"])
+        let writer = bench.open(1)
+        for value in ["7", "8", "9"] {
+            var row = Command.Publish(topic: topic("t"), payload: Array(value.utf8), key: value)
+            if value != "9" { row.readers = .changed(RowReaders(users: [], groups: ["board"])) }
+            bench.send(.publish(row), from: writer)
+            bench.runUntilIdle()
+        }
+        logIn(groups: [])
+        send(.acknowledge(1), from: client)
+        let deliveries = bench.lines(client).filter { $0.hasPrefix("#") }
+        #expect(deliveries == ["#1 7", "#3 9"])
+    }
+
     @Test("keeps a subscription to many topics although the connection closes before the reply")
     func earlyClose() {
         for number in 0..<600 {

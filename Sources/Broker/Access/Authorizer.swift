@@ -314,7 +314,9 @@ package final class Authorizer {
             topic: message.topic, generation: message.generation, offset: message.offset,
             event: RowEvent.delete.rawValue, key: message.key, publisher: "", source: source, messageID: nil,
             expiry: nil, payload: Message.null, row: message.row)
-        return Sequenced(sequence: item.sequence, record: record.with(.message(end)))
+        // Keep `replacedReaders`, so that checking this event again gives the same result.
+        return Sequenced(
+            sequence: item.sequence, record: record.with(.message(end)), replacedReaders: item.replacedReaders)
     }
 
     /// Returns a copy of `page` with only the messages that the session may read.

@@ -37,7 +37,9 @@ final class ConsumerLoader {
         consumer.window.append(PendingDelivery(item, message, guarantee, for: matches))
     }
 
-    private func visibleForm(of item: Sequenced, to consumer: Consumer) -> Sequenced? {
+    /// Returns a message as the consumer may see it now; nil if it is hidden. A row that the consumer has lost access
+    /// to becomes a delete event.
+    func visibleForm(of item: Sequenced, to consumer: Consumer) -> Sequenced? {
         // Never give table rows to a group, because groups do not check per-row permissions. Rows can appear even in a
         // stream, if two nodes concurrently created a stream and a table with the same name.
         if consumer.key.isGroup, item.record.message?.row != nil { return nil }

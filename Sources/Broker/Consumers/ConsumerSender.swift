@@ -76,7 +76,10 @@ final class ConsumerSender {
             return dispatch(delivery, of: consumer, &turn)
         }
         if delivery.needsMessage, loader.loadMessage(of: delivery, consumer, &turn) { return false }
-        guard let item = delivery.item, isWanted(delivery, by: consumer, at: turn.now) else {
+        // Check the message's own readers again, because the client may have changed its token since it was queued.
+        guard let queued = delivery.item, isWanted(delivery, by: consumer, at: turn.now),
+            let item = loader.visibleForm(of: queued, to: consumer)
+        else {
             if !delivery.tag.isEmpty, !delivery.wasSent { consumer.notify(.consumer(.withdrawn), &turn) }
             saver.drop(delivery, of: consumer, &turn)
             return true
