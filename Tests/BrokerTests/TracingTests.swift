@@ -411,6 +411,26 @@ struct TracingTests {
         #expect(told.events.contains { $0.kind == .published } && told.events.allSatisfy { $0.data.isEmpty })
     }
 
+    @Test("does not show a deleted topic's message to the readers of a new topic with the same name")
+    func reusedName() {
+        bench.create("rooms/vault", mask: .ownerOnly)
+        let (watcher, owner) = (trace("rooms/vault"), bench.open(0, user("alice")))
+        var delayed: [PeerMessage] = []
+        bench.losesPeerMessage = { message in
+            delayed.append(message)
+            return true
+        }
+        bench.send(.say("rooms/vault", "7"), from: owner)
+        bench.losesPeerMessage = { _ in false }
+        bench.ledger.replaceTopic(topic("rooms/vault"), owner: "root")
+        bench.deliver()
+        for message in delayed { deliverMessage(message) }
+        bench.send(.say("rooms/vault", "8"), from: owner)
+        read(watcher)
+        let shown = told.events.filter { $0.kind == .published }.map { String(decoding: $0.data, as: UTF8.self) }
+        #expect(shown == ["", "8"])
+    }
+
     @Test("is refused to those who may not monitor, without a subject, and beyond the limit")
     func limits() {
         let ann = bench.open(0, user("ann"))

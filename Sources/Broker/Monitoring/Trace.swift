@@ -17,6 +17,7 @@ struct Trace {
     let connection: ConnectionID
     let reference: RequestReference
     let command: Command.Trace
+    private let startTime: WallTime
     /// When the trace stops waiting for the queried nodes to answer.
     let answersDue: MonotonicTime
     /// For each queried node: how many event loops it has, and which of them have answered.
@@ -45,7 +46,17 @@ struct Trace {
 
     init(_ command: Command.Trace, _ connection: ConnectionID, _ reference: RequestReference, at now: Now) {
         (self.command, self.connection, self.reference) = (command, connection, reference)
+        startTime = now.wall
         answersDue = now.monotonic + Self.answerLimit
+    }
+
+    /// Whether a traced message may belong to a deleted topic with the same name as `topic`.
+    ///
+    /// Events do not name a generation, so this compares times. If the topic was replaced during the trace, a later
+    /// time is proof only on the node that replaced it. Other nodes may still have been writing to the old topic.
+    func mayPrecede(_ message: Stamp, _ topic: TopicDefinition) -> Bool {
+        guard topic.generation > 1 else { return false }
+        return message.time < topic.created || (message.origin != topic.creator && topic.created.wall >= startTime)
     }
 
     /// Whether every event loop on every queried node has answered.

@@ -177,7 +177,7 @@ package struct Traces {
             let about = NodeID(event.node) ?? report.node
             if about != report.node, noteFormerUsers(event, of: about, &trace) { continue }
             event.node = trace.members[about]?.name ?? event.node
-            if !event.data.isEmpty, !loop.mayRead(event.topic, loop.sessions[sessionIndex].principal) {
+            if !event.data.isEmpty, !showsData(of: event, in: trace, to: loop.sessions[sessionIndex].principal, loop) {
                 event.data = []
             }
             trace.append([event])
@@ -191,6 +191,15 @@ package struct Traces {
         traces[report.id.number] = trace
         markReadyIfAnswered(report.id.number, loop, &turn)
         sendEvents(of: report.id.number, &turn)
+    }
+
+    /// Whether the operator may see an event's payload. The permissions of a new topic do not apply to the messages of
+    /// a deleted topic with the same name.
+    private func showsData(of event: TraceEvent, in trace: Trace, to principal: Principal, _ loop: LoopView) -> Bool {
+        guard let name = event.topic, let topic = loop.topics[name]?.definition, let message = event.message,
+            loop.mayRead(name, principal)
+        else { return false }
+        return loop.access.isAdmin(principal) || !trace.mayPrecede(message, topic)
     }
 
     private func note(_ event: TraceEvent, from node: NodeID, _ trace: inout Trace, _ loop: LoopView, at now: Now) {
