@@ -199,6 +199,16 @@ struct LiveTranscriptTests {
         #expect(kept == 15)
     }
 
+    @Test("the real memory of a batch with many small responses")
+    func memoryOfBatch() {
+        let pings = Array(repeating: #"{"method":"ping"}"#, count: 1_000).joined(separator: ",")
+        let requests = bench.ask(#"{"method":"batch","attributes":{"messages":[\#(pings)]}}"#)
+        for request in requests.dropFirst() { _ = bench.answer(.pong, to: request) }
+        #expect(bench.conversation.heldBytes > 64_000)
+        _ = bench.answer(.pong, to: requests[0])
+        #expect(bench.conversation.heldBytes == 0)
+    }
+
     @Test("the responses of a batch together and in order, after the last one")
     func batch() {
         let requests = bench.ask(

@@ -19,7 +19,13 @@ struct LiveBatches {
     private var requests: [UInt32: (batch: UInt32, index: Int)] = [:]
     private var lastNumber: UInt32 = 0
     /// The total size of the buffered responses.
-    private(set) var bytes = 0
+    private var bytes = 0
+
+    /// The approximate memory of the incomplete batches, in bytes.
+    var heldBytes: Int {
+        let tableBytes: Int = requests.capacity * 24
+        return batches.values.reduce(tableBytes) { $0 + $1.heldBytes }
+    }
 
     private struct Batch {
         let reference: RequestReference
@@ -28,7 +34,11 @@ struct LiveBatches {
         /// How many responses are outstanding for each request.
         var missing: [Int]
         var waiting: Int
+        /// The approximate memory of the batch. With many small responses, it is several times `bytes`.
+        var heldBytes: Int
         var bytes = 0
+        /// The error that replaces each response beyond ``LiveBatches/byteLimit``. They all share this one copy.
+        var replacement: [UInt8]?
     }
 
     /// Returns the requests in a batch.
@@ -55,7 +65,7 @@ struct LiveBatches {
         let batch = lastNumber
         batches[batch] = Batch(
             reference: reference, responses: Array(repeating: [], count: replies.count), missing: replies,
-            waiting: total)
+            waiting: total, heldBytes: total * 96)
         return replies.indices.map { index in
             lastNumber &+= 1
             requests[lastNumber] = (batch, index)
@@ -68,9 +78,12 @@ struct LiveBatches {
         guard let (number, index) = requests[request], var batch = batches.removeValue(forKey: number) else {
             return nil
         }
-        let isTooMuch = bytes + text.count > Self.byteLimit
-        let response = isTooMuch ? LiveReplies.refusal(Self.tooMuch, to: batch.reference) : text
-        if !isTooMuch {
+        var response = text
+        if bytes + text.count > Self.byteLimit {
+            response = batch.replacement ?? LiveReplies.refusal(Self.tooMuch, to: batch.reference)
+            batch.replacement = response
+        } else {
+            batch.heldBytes += text.capacity
             batch.bytes += text.count
             bytes += text.count
         }
@@ -83,6 +96,7 @@ struct LiveBatches {
             return nil
         }
         bytes -= batch.bytes
+        if batches.isEmpty { requests = [:] }
         return LiveReplies.success(batch.reference) { writer in
             writer.beginArray()
             for response in batch.responses.joined() { writer.raw(response) }

@@ -55,7 +55,7 @@ package final class LiveConversation: TranslatingDialect {
     private static let base64Events = EventEncoding(id: 2) { LiveEvents.text($0, .base64) }
     private static let compactEvents = EventEncoding(id: 4) { LiveEvents.text($0, .compact) }
 
-    package var heldBytes: Int { batches.bytes }
+    package var heldBytes: Int { batches.heldBytes }
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
