@@ -29,6 +29,33 @@ struct MQTTClosingTests {
         #expect(subscriptions.count == expected)
     }
 
+    @Test("counts the memory of QoS 2 messages that await PUBREL")
+    func countsExchanges() {
+        let conversation = connected()
+        for id in UInt8(1)...200 { _ = conversation.steps(forBinary: [0x34, 5, 0, 1, 0x61, 0, id]) }
+        #expect(conversation.heldBytes >= 3_600)
+    }
+
+    @Test("counts the memory of subscriptions that await retained messages")
+    func countsRetainedLookups() {
+        let conversation = connected()
+        let reference = RequestReference(id: nil, method: "subscribe", batch: 0)
+        for _ in 0..<101 {
+            _ = conversation.steps(forBinary: [0x82, 6, 0, 1, 0, 1, 0x61, 0])
+            let reply = Reply.subscribed(filter("a"), cursors: [], recovered: true, missed: 0)
+            _ = conversation.steps(for: reply, to: reference)
+        }
+        #expect(conversation.heldBytes >= 25_600)
+    }
+
+    @Test("counts the memory of a CONNECT that awaits its login")
+    func countsConnect() {
+        let conversation = MQTTConversation(ConversationContext(node: "a", cluster: "c") { time.wall })
+        let start: [UInt8] = [0x10, 118, 0, 4, 0x4D, 0x51, 0x54, 0x54, 4, 0xC2, 0, 0, 0, 1, 0x70, 0, 1, 0x61, 0, 100]
+        _ = conversation.steps(forBinary: start + [UInt8](repeating: 0x78, count: 100))
+        #expect(!conversation.hasBufferedInput && conversation.heldBytes >= 100)
+    }
+
     @Test("frees an unfinished packet as soon as the node closes the connection")
     func freesUnfinishedPacket() {
         let conversation = MQTTConversation(ConversationContext(node: "a", cluster: "c") { time.wall })

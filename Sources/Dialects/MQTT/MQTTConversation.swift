@@ -53,7 +53,10 @@ package final class MQTTConversation: Dialect {
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
-    package var heldBytes: Int { decoder.backlog + (session?.heldBytes ?? 0) }
+    package var heldBytes: Int {
+        if case .connecting(let handshake) = stage { return decoder.backlog + handshake.heldBytes }
+        return decoder.backlog + (session?.heldBytes ?? 0)
+    }
 
     package var hasBufferedInput: Bool { decoder.backlog > 0 }
 

@@ -23,6 +23,9 @@ struct MQTTExchanges {
         case published
     }
 
+    /// The approximate memory of the exchanges in bytes. It does not shrink when they end.
+    var heldBytes: Int { open.capacity * 24 }
+
     init(prefix: String) { self.prefix = prefix }
 
     init(stored: [UInt8]) throws(FormatError) {

@@ -69,6 +69,15 @@ final class MQTTHandshake {
 
     private var clientID: String { connect.clientID.isEmpty ? connectionName : connect.clientID }
 
+    /// The approximate memory of the CONNECT packet, in bytes.
+    var heldBytes: Int {
+        var bytes = connect.properties.heldBytes
+        bytes += connect.user?.utf8.count ?? 0
+        bytes += connect.password?.count ?? 0
+        if let will = connect.will { bytes += will.topic.utf8.count + will.payload.count + will.properties.heldBytes }
+        return bytes
+    }
+
     /// Authenticates the client with the password or token in CONNECT. If there is none, the client keeps the identity
     /// that its connection already has.
     func authenticate(_ turn: inout MQTTTurn) throws(MQTTFailure) {

@@ -30,7 +30,7 @@ struct MQTTPublisher {
     /// A queue of actions that cannot run until the client's QoS 2 state has been saved. While the queue is not empty,
     /// the client's later messages join it too, so that they stay in order.
     private var held = Deque<(action: Action, save: UInt64)>()
-    private(set) var heldBytes = 0
+    private var waitingBytes = 0
     private var answers = Deque<Answer>()
     /// The request number of the first entry in `answers`. The following entries have consecutive numbers.
     private var firstNumber: UInt32 = 0
@@ -63,7 +63,10 @@ struct MQTTPublisher {
     }
 
     /// Whether the publisher is at its limits, so that the client's next packets must wait.
-    var isFull: Bool { max(answers.count, held.count) >= Self.receiveMaximum || heldBytes > Self.heldByteLimit }
+    var isFull: Bool { max(answers.count, held.count) >= Self.receiveMaximum || waitingBytes > Self.heldByteLimit }
+
+    /// The approximate memory of the waiting messages and the QoS 2 state, in bytes.
+    var heldBytes: Int { waitingBytes + exchanges.heldBytes }
 
     mutating func publish(_ packet: MQTTPacket.Publish, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         var packet = packet
@@ -128,7 +131,7 @@ struct MQTTPublisher {
         saves?.finished += 1
         while let next = held.first, next.save <= saves?.finished ?? 0 {
             held.removeFirst()
-            heldBytes -= Self.size(of: next.action)
+            waitingBytes -= Self.size(of: next.action)
             Self.perform(next.action, &turn)
         }
     }
@@ -137,7 +140,7 @@ struct MQTTPublisher {
     /// again.
     mutating func connectionEnded(_ turn: inout MQTTTurn) {
         for entry in held where entry.save == 0 { Self.perform(entry.action, &turn) }
-        (held, heldBytes) = ([], 0)
+        (held, waitingBytes) = ([], 0)
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
@@ -153,7 +156,7 @@ struct MQTTPublisher {
     private mutating func performOrHold(_ action: Action, until save: UInt64, _ turn: inout MQTTTurn) {
         guard save > 0 || !held.isEmpty else { return Self.perform(action, &turn) }
         held.append((action, save))
-        heldBytes += Self.size(of: action)
+        waitingBytes += Self.size(of: action)
     }
 
     private static func perform(_ action: Action, _ turn: inout MQTTTurn) {

@@ -18,6 +18,10 @@ struct MQTTRetainedReader {
     /// has too many unacknowledged deliveries.
     private var enqueued = 0
 
+    /// The approximate memory of the waiting subscriptions, in bytes. A client can repeat one subscription thousands of
+    /// times, and the broker counts it only once.
+    var heldBytes: Int { waiting.count * 512 }
+
     mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard waiting.count < Self.waitingLimit else {
             throw MQTTFailure(.quotaExceeded, "at most \(Self.waitingLimit) subscriptions may await retained messages")
@@ -55,7 +59,11 @@ struct MQTTRetainedReader {
 
     private mutating func readNext(_ turn: inout MQTTTurn) {
         while current == nil, enqueued == 0 {
-            guard let next = waiting.popFirst() else { return wanted.removeAll() }
+            guard let next = waiting.popFirst() else {
+                // An emptied queue would keep its memory.
+                waiting = []
+                return wanted.removeAll()
+            }
             guard wanted.contains(next.subscription.id) else { continue }
             current = next.subscription
             turn.request(.retained(next.subscription.id.filter, after: next.after), for: .retained)

@@ -38,8 +38,8 @@ struct MQTTSession {
     /// Whether further packets must wait for a reply from the broker.
     var isBusy: Bool { subscriptions.isChanging || publisher.isFull }
 
-    /// The size of the client's messages that wait to be published, in bytes.
-    var heldBytes: Int { publisher.heldBytes }
+    /// The approximate memory of the client's unfinished publishes and subscriptions, in bytes.
+    var heldBytes: Int { publisher.heldBytes + retained.heldBytes }
 
     mutating func execute(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch packet {

@@ -22,6 +22,19 @@ struct MQTTProperties: Equatable {
 
     init() {}
 
+    /// The approximate memory of the properties, in bytes.
+    var heldBytes: Int {
+        var total = entries.count * 96
+        for entry in entries {
+            switch entry.value {
+            case .number: break
+            case .bytes(let bytes): total += bytes.count
+            case .pair(let name, let value): total += name.count + value.count
+            }
+        }
+        return total
+    }
+
     /// Reads the total length of the properties, and then the properties themselves.
     ///
     /// - Parameters:
