@@ -194,6 +194,8 @@ final class BusPort {
 
     private func evict(_ connection: BusConnection) {
         if connection.node == nil { unprovenCount += 1 }
+        // Free the buffer now, because `ready` keeps the connection until the next poll has ended.
+        connection.stream = FrameStream(limit: settings.receiveLimit)
         close(connection)
     }
 
