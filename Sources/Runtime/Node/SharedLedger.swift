@@ -322,7 +322,7 @@ package final class LoopLedger: Ledger, Sendable {
     ) -> Result<TopicWrite, Refusal> {
         if let reason = shared.deletionUnavailableReason { return .failure(.unavailable(reason)) }
         guard shared.admitChange(of: name, isByOwnerOrAdmin: isByOwnerOrAdmin) else {
-            return .failure(.unavailable("this node's disk is too full for more changes: delete topics or free space"))
+            return .failure(Self.tooManyChanges)
         }
         return write(name) { sequencer, now, batch in
             sequencer.change(
@@ -341,7 +341,12 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func replaceTopic(_ known: TopicDefinition) -> Result<TopicWrite, Refusal> {
         if let reason = shared.deletionUnavailableReason { return .failure(.unavailable(reason)) }
+        guard shared.admitChange(of: known.name, isByOwnerOrAdmin: false) else { return .failure(Self.tooManyChanges) }
         return write(known.name) { sequencer, now, batch in sequencer.replace(known, at: now, into: &batch) }
+    }
+
+    private static var tooManyChanges: Refusal {
+        .unavailable("this node's disk is too full for more changes: delete topics or free space")
     }
 
     package var lastTopicChange: UInt64 { shared.lastTopicChange.load(ordering: .acquiring) }
