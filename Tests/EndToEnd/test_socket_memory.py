@@ -3,6 +3,7 @@
 import contextlib
 import json
 import socket
+import threading
 from pathlib import Path
 
 import pytest
@@ -75,6 +76,23 @@ def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small)
         subscribe_without_reading(small, stack, 1_000, 60_000)
         eventually("the buffers fit into the memory", lambda: sum(send_queues(small)) < MEMORY)
         assert 0 < closed(small, "memory") < 1_000
+
+
+def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
+    peak, done = [0], threading.Event()
+
+    def watch():
+        while not done.wait(0.01):
+            peak[0] = max(peak[0], sum(send_queues(small)))
+
+    with contextlib.ExitStack() as stack:
+        watcher = threading.Thread(target=watch)
+        watcher.start()
+        stack.callback(watcher.join)
+        stack.callback(done.set)
+        subscribe_without_reading(small, stack, 1_500, 120_000)
+        # The kernel lists the sockets one by one, so the sum can include some that the node has reset meanwhile.
+        assert max(peak[0], sum(send_queues(small))) < 2 * MEMORY
 
 
 def test_a_small_node_gives_each_socket_a_small_buffer(small):

@@ -31,6 +31,8 @@ package final class FrontLoop {
     let encoder: MessageEncoder
     /// Watches the node's memory while this loop reads and writes; nil if the node has no memory limit.
     var bufferGuard: BufferGuard?
+    /// Watches the node's memory while this loop sends; nil if the node has no memory limit.
+    var sendGuard: SendGuard?
     var hub = Hub()
     private(set) var sessions = SessionTable()
     /// The batches of frames that are waiting to be sent. All connections on a subscriber list share one batch.
@@ -107,6 +109,7 @@ package final class FrontLoop {
         lingering = LingeringSockets(
             on: eventLoop, countLimit: settings.output.lingeringSockets / start.location.loops,
             byteLimit: settings.output.lingeringBytes / start.location.loops)
+        sendGuard = settings.memoryLimit.map(SendGuard.init)
         bufferGuard = settings.memoryLimit.map { limit in
             BufferGuard(limit: limit) { ProcessHeap.activeBytes().addingWithSaturation(SocketMemory.lastTotal) }
         }

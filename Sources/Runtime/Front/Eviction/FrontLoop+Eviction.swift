@@ -113,10 +113,25 @@ extension FrontLoop {
             case .channel(let context) = transport,
             transport.bufferedBytes >= EvictionOrder.largeBytes
         else { return }
+        recordEmergencyEnd(of: client)
+        if let descriptor = transport.descriptor { SocketMemory.reset(descriptor) }
+        closeAtOnce(context.channel)
+    }
+
+    /// Resets a client's connection if socket buffers fill the node's memory (see ``SendGuard``), and the client's
+    /// socket holds output. Call this after sending to the socket.
+    func checkSocketMemory(afterSending byteCount: Int, to client: ClientConnection) {
+        guard sendGuard?.hasShortage(afterSending: byteCount) == true, let descriptor = client.transport?.descriptor,
+            SocketMemory.outputBytes(of: descriptor) >= SocketMemory.smallBytes
+        else { return }
+        recordEmergencyEnd(of: client)
+        SocketMemory.reset(descriptor)
+    }
+
+    private func recordEmergencyEnd(of client: ClientConnection) {
         counters[.evicted] += 1
         warn(.memoryEmergency)
         client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
-        closeAtOnce(context.channel)
     }
 
     /// Closes a client's connection if it holds more input than the node has memory for (see ``BufferGuard``). Call

@@ -8,6 +8,8 @@ import Synchronization
 /// These buffers are not part of the resident memory, but they count toward a container's limit. One client that does
 /// not read can make the kernel hold several MiB.
 enum SocketMemory {
+    /// Less output than this is not worth freeing, because the socket itself takes about as much memory.
+    static let smallBytes = 4_096
     /// While all TCP sockets of the machine together use less than this, measuring is not worth its cost: 4 MiB.
     private static let negligibleBytes = 4 << 20
     /// ``recentTotal()`` reuses a measurement for this many times its duration, and so needs at most 2% of a core.
@@ -15,6 +17,8 @@ enum SocketMemory {
 
     private static let highestDescriptor = Atomic<CInt>(0)
     private static let total = Atomic(0)
+    /// The value of `machineBytes` when `total` was measured.
+    private static let earlierMachineBytes = Atomic(0)
     private static let nextMeasurement = Mutex(MonotonicTime.zero)
 
     /// Makes sure that later totals include this descriptor.
@@ -37,16 +41,36 @@ enum SocketMemory {
         LinkClock.now() < nextMeasurement.withLock({ $0 }) ? lastTotal : measureTotal()
     }
 
+    /// Whether all sockets together use more than `byteCount` bytes. Measures them only if the machine's sockets have
+    /// grown or shrunk enough to change the answer.
+    static func exceeds(_ byteCount: Int) -> Bool {
+        let last = lastTotal
+        let growth = machineBytes.map { $0 - earlierMachineBytes.load(ordering: .relaxed) } ?? 0
+        let isUncertain = abs(growth) >= negligibleBytes && (last + growth > byteCount) != (last > byteCount)
+        return (isUncertain ? measureTotal() : last) > byteCount
+    }
+
+    /// Resets a TCP connection, which frees its buffers at once. The descriptor stays open. Its owner sees the same
+    /// error as after a reset by the client.
+    static func reset(_ descriptor: CInt) {
+        // Connecting to `AF_UNSPEC` dissolves the association (connect(2)).
+        var nowhere = sockaddr()
+        nowhere.sa_family = sa_family_t(AF_UNSPEC)
+        _ = connect(descriptor, &nowhere, socklen_t(MemoryLayout<sockaddr>.size))
+    }
+
     /// Returns the memory of all sockets, in bytes. This can take one system call for each descriptor.
     ///
     /// Other threads may close and reuse descriptors meanwhile. That is harmless, because the call changes nothing.
     static func measureTotal() -> Int {
         let start = LinkClock.now()
         var sum = 0
-        if machineBytes ?? .max >= negligibleBytes {
+        let ofMachine = machineBytes
+        if ofMachine ?? .max >= negligibleBytes {
             for descriptor in 0...highestDescriptor.load(ordering: .relaxed) { sum += bytes(of: descriptor) }
         }
         total.store(sum, ordering: .relaxed)
+        earlierMachineBytes.store(ofMachine ?? 0, ordering: .relaxed)
         // A busy machine can interrupt this thread, which makes the measurement look slower than it is.
         let next = start + min((LinkClock.now() - start) * reuseFactor, .seconds(2))
         nextMeasurement.withLock { $0 = next }

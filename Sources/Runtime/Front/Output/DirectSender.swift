@@ -38,12 +38,13 @@ final class DirectSender {
     /// A connection is included only if it uses the encoding `form` and is waiting for this batch. The method records
     /// in `batches` that the connection is no longer waiting.
     ///
+    /// - Parameter isAllowed: if false, nothing is sent, as if no connection allowed direct sends.
     /// - Returns: `sent` is the number of connections whose sockets accepted all bytes. `rest` lists the connections
     ///   that still need some or all of the bytes, each with its ``DirectSendOutcome``. The outcome is nil if the
     ///   connection does not allow direct sends.
     func send(
         _ bytes: UnsafeRawBufferPointer, to members: Hub.List, of list: ListID, in form: WireForm.Index,
-        batches: inout SharedBatches
+        isAllowed: Bool, batches: inout SharedBatches
     ) -> (sent: UInt64, rest: [(ConnectionID, DirectSendOutcome?)]) {
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         var sent: UInt64 = 0
@@ -55,7 +56,7 @@ final class DirectSender {
         for index in connections.indices where forms[index] == form {
             guard batches.endWait(of: connections[index], for: list) else { continue }
             let descriptor = descriptors[Int(connections[index].index)]
-            if descriptor == Self.noDirectSend {
+            if descriptor == Self.noDirectSend || !isAllowed {
                 rest.append((connections[index], nil))
             } else if let ring {
                 ring.add(descriptor, tag: index)

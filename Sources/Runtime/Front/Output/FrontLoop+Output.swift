@@ -85,8 +85,10 @@ extension FrontLoop {
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         for form in members.formsInUse {
             guard let frames = batch.bytes(in: form) else { continue }
+            let isAllowed = sendGuard?.allowsBroadcast(of: frames.count * members.connections.count) ?? true
             frames.buffer.withUnsafeReadableBytes { bytes in
-                let result = directSender.send(bytes, to: members, of: list, in: form, batches: &batches)
+                let result = directSender.send(
+                    bytes, to: members, of: list, in: form, isAllowed: isAllowed, batches: &batches)
                 counters[.framesSent] += result.sent * UInt64(batch.frameCount)
                 counters[.bytesSent] += result.sent * UInt64(frames.uncompressedSize)
                 if !result.rest.isEmpty { rest += result.rest }

@@ -5,11 +5,9 @@ import NIOCore
 /// Limits the output that closed connections leave behind in the kernel. Confined to one event loop.
 ///
 /// After `close(2)`, the kernel keeps a socket's output until the client has read it. The node could neither measure
-/// nor free that memory, so a client could fill a container by opening and closing connections. Therefore the loop keeps
-/// a duplicate of the descriptor until the output is sent. If too many sockets linger, it resets the oldest ones.
+/// nor free that memory, so a client could fill a container by opening and closing connections. So the loop keeps the
+/// socket open until the output is sent. If too many sockets linger, it resets the oldest ones.
 final class LingeringSockets {
-    /// A socket with less output than this is left to the kernel, because the socket itself takes about as much memory.
-    private static let smallBytes = 4_096
     /// The kernel drops the output if the client accepts nothing for this long, in milliseconds.
     private static let timeout: CInt = 60_000
     private static let sweepInterval = TimeAmount.seconds(1)
@@ -30,7 +28,7 @@ final class LingeringSockets {
 
     /// Whether the socket has enough unsent output that it would linger.
     fileprivate static func wouldLinger(_ descriptor: CInt) -> Bool {
-        guard SocketMemory.outputBytes(of: descriptor) >= smallBytes else { return false }
+        guard SocketMemory.outputBytes(of: descriptor) >= SocketMemory.smallBytes else { return false }
         // Closing a socket with unread input resets it, which frees its buffers (RFC 2525 §2.17).
         var unread: CInt = 0
         return ioctl(descriptor, UInt(FIONREAD), &unread) == 0 && unread == 0
@@ -62,8 +60,7 @@ final class LingeringSockets {
         while sockets.count > 1, sockets.count > countLimit - countLimit / 4 || bytes > byteLimit - byteLimit / 4 {
             let oldest = sockets.removeFirst()
             bytes -= oldest.bytes
-            var reset = linger(l_onoff: 1, l_linger: 0)
-            setsockopt(oldest.descriptor, SOL_SOCKET, SO_LINGER, &reset, socklen_t(MemoryLayout<linger>.size))
+            SocketMemory.reset(oldest.descriptor)
             Glibc.close(oldest.descriptor)
         }
     }
@@ -74,7 +71,7 @@ final class LingeringSockets {
         (sockets, bytes) = ([], 0)
         for (descriptor, _) in earlier {
             let left = SocketMemory.outputBytes(of: descriptor)
-            if left < Self.smallBytes { Glibc.close(descriptor) } else { append(descriptor, bytes: left) }
+            if left < SocketMemory.smallBytes { Glibc.close(descriptor) } else { append(descriptor, bytes: left) }
         }
     }
 
