@@ -10,7 +10,7 @@ import pytest
 
 from bystanders import MEBIBYTE
 from cluster import Cluster, eventually
-from crowd import address, closed, parsed, raise_own_limit, raw
+from crowd import address, parsed, raise_own_limit, raw
 from live import LIMIT
 from tokens import auth_flags, token
 from wire import masked
@@ -35,17 +35,18 @@ def send_queues(node):
     return [int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{address(node)[1]:04X}")]
 
 
-def slow_connection(node):
+def slow_connection(node, source="127.0.0.1"):
     wire = socket.socket()
+    wire.bind((source, 0))
     wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
     wire.settimeout(LIMIT)
     wire.connect(address(node))
     return wire
 
 
-def request_without_reading(node, request):
+def request_without_reading(node, request, source="127.0.0.1"):
     """Returns the socket when the response has begun, or the node has reset the connection."""
-    wire = slow_connection(node)
+    wire = slow_connection(node, source)
     with contextlib.suppress(ConnectionError):
         wire.sendall(request)
         wire.recv(1, socket.MSG_PEEK)
@@ -62,8 +63,8 @@ def subscribe_without_reading(node, stack, count, size):
         wires.append(stack.enter_context(wire))
         stream.close()
         wire.sendall(masked(0x81, json.dumps(subscribe).encode()))
-        while b'"subscribe"' not in wire.recv(4_096):
-            pass
+        while b'"subscribe"' not in (received := wire.recv(4_096)):
+            assert received
     node.call("POST", "/api/v1/topics/news/messages", {"message": "x" * size})
     for wire in wires:
         with contextlib.suppress(ConnectionError):
@@ -73,9 +74,12 @@ def subscribe_without_reading(node, stack, count, size):
 
 def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small):
     with contextlib.ExitStack() as stack:
-        subscribe_without_reading(small, stack, 1_000, 60_000)
-        eventually("the buffers fit into the memory", lambda: sum(send_queues(small)) < MEMORY)
-        assert 0 < closed(small, "memory") < 1_000
+        for _ in range(600):
+            stack.enter_context(request_without_reading(small, REQUEST))
+            if "closes the connections that use the most memory" in small.log.read_text():
+                break
+        eventually("the memory guard has acted", lambda: "use the most memory" in small.log.read_text(), LIMIT)
+        assert sum(send_queues(small)) < MEMORY
 
 
 def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
@@ -112,13 +116,16 @@ def test_finished_http_requests_leave_little_in_the_kernel(small):
 def test_subscribers_that_hang_up_leave_little_in_the_kernel(small, size):
     with contextlib.ExitStack() as stack:
         for wire in subscribe_without_reading(small, stack, 100, size):
-            wire.shutdown(socket.SHUT_WR)
+            with contextlib.suppress(OSError):  # the node may have reset it
+                wire.shutdown(socket.SHUT_WR)
         eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, LIMIT)
 
 
-def test_a_slow_client_gets_the_whole_response_after_the_node_has_closed(small):
-    with request_without_reading(small, LAST_REQUEST) as wire:
+def test_a_slow_client_gets_the_whole_response_while_another_address_fills_the_kernel(small):
+    with request_without_reading(small, LAST_REQUEST, "127.0.0.2") as wire, contextlib.ExitStack() as stack:
         port = f":{wire.getsockname()[1]:04X} 04 "  # the state FIN_WAIT1
         eventually("the node has closed its end", lambda: port in Path("/proc/net/tcp").read_text())
+        for _ in range(50):
+            stack.enter_context(request_without_reading(small, LAST_REQUEST))
         status, _, body = parsed(wire.makefile("rb").read())
     assert status == 200 and "paths" in json.loads(body)

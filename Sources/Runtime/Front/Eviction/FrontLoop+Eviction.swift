@@ -118,20 +118,25 @@ extension FrontLoop {
         closeAtOnce(context.channel)
     }
 
-    /// Resets a client's connection if socket buffers fill the node's memory (see ``SendGuard``), and the client's
-    /// socket holds output. Call this after sending to the socket.
-    func checkSocketMemory(afterSending byteCount: Int, to client: ClientConnection) {
-        guard sendGuard?.hasShortage(afterSending: byteCount) == true, let descriptor = client.transport?.descriptor,
-            SocketMemory.outputBytes(of: descriptor) >= SocketMemory.smallBytes
-        else { return }
-        recordEmergencyEnd(of: client)
+    /// Resets a connection if socket buffers fill the node's memory (see ``SendGuard``), and its socket holds output.
+    /// Call this after sending to the socket. Returns whether it has reset the connection.
+    ///
+    /// - Parameter client: nil for an HTTP connection.
+    func resetIfShortOfMemory(
+        _ descriptor: CInt, afterSending byteCount: Int, to client: @autoclosure () -> ClientConnection?
+    ) -> Bool {
+        guard sendGuard?.hasShortage(afterSending: byteCount) == true, SocketMemory.holdsOutput(descriptor) else {
+            return false
+        }
+        recordEmergencyEnd(of: client())
         SocketMemory.reset(descriptor)
+        return true
     }
 
-    private func recordEmergencyEnd(of client: ClientConnection) {
+    private func recordEmergencyEnd(of client: ClientConnection?) {
         counters[.evicted] += 1
         warn(.memoryEmergency)
-        client.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
+        client?.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
     }
 
     /// Closes a client's connection if it holds more input than the node has memory for (see ``BufferGuard``). Call

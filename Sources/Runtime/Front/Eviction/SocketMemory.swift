@@ -12,7 +12,7 @@ enum SocketMemory {
     static let smallBytes = 4_096
     /// While all TCP sockets of the machine together use less than this, measuring is not worth its cost: 4 MiB.
     private static let negligibleBytes = 4 << 20
-    /// ``recentTotal()`` reuses a measurement for this many times its duration, and so needs at most 2% of a core.
+    /// ``recentTotal()`` can reuse a measurement for this many times its duration.
     private static let reuseFactor = 50
 
     private static let highestDescriptor = Atomic<CInt>(0)
@@ -33,19 +33,29 @@ enum SocketMemory {
     /// The memory of the output that the other end has not acknowledged yet, in bytes.
     static func outputBytes(of descriptor: CInt) -> Int { Int(roost_socket_buffers_of(descriptor).output) }
 
+    /// Whether the other end has not acknowledged ``smallBytes`` of data or more. The kernel's overhead does not count,
+    /// because it takes almost 1 KB for even the smallest packet.
+    static func holdsOutput(_ descriptor: CInt) -> Bool {
+        var count: CInt = 0
+        // After a reset, the count stays the same, but the memory is free.
+        return outputBytes(of: descriptor) >= smallBytes && ioctl(descriptor, UInt(TIOCOUTQ), &count) == 0
+            && count >= smallBytes
+    }
+
     /// The result of the last measurement, in bytes.
     static var lastTotal: Int { total.load(ordering: .relaxed) }
 
-    /// Like ``measureTotal()``, but reuses a recent result.
+    /// Like ``measureTotal()``, but reuses a recent result unless the machine's sockets have grown since.
     static func recentTotal() -> Int {
-        LinkClock.now() < nextMeasurement.withLock({ $0 }) ? lastTotal : measureTotal()
+        let isRecent = LinkClock.now() < nextMeasurement.withLock { $0 }
+        return isRecent && machineGrowth ?? 0 < negligibleBytes ? lastTotal : measureTotal()
     }
 
     /// Whether all sockets together use more than `byteCount` bytes. Measures them only if the machine's sockets have
     /// grown or shrunk enough to change the answer.
     static func exceeds(_ byteCount: Int) -> Bool {
+        guard let growth = machineGrowth else { return recentTotal() > byteCount }
         let last = lastTotal
-        let growth = machineBytes.map { $0 - earlierMachineBytes.load(ordering: .relaxed) } ?? 0
         let isUncertain = abs(growth) >= negligibleBytes && (last + growth > byteCount) != (last > byteCount)
         return (isUncertain ? measureTotal() : last) > byteCount
     }
@@ -76,6 +86,9 @@ enum SocketMemory {
         nextMeasurement.withLock { $0 = next }
         return sum
     }
+
+    /// By how much `machineBytes` has grown since the last measurement.
+    private static var machineGrowth: Int? { machineBytes.map { $0 - earlierMachineBytes.load(ordering: .relaxed) } }
 
     /// The memory of all TCP sockets of the machine, in bytes; nil if unknown.
     private static var machineBytes: Int? {

@@ -128,7 +128,7 @@ extension ClientConnection {
             switch sendDirectly(gathered, to: descriptor) {
             case .taken(let count):
                 outbound.drop(count)
-                loop.checkSocketMemory(afterSending: count, to: self)
+                if loop.resetIfShortOfMemory(descriptor, afterSending: count, to: self) { return closeBrokenSocket() }
                 if count < size { return writeToChannel() }
             case .broken: return closeBrokenSocket()
             }
@@ -178,7 +178,6 @@ extension ClientConnection {
         outbound.isWritingToChannel = false
         context.flush()
         loop.checkMemory(afterWriting: byteCount, isShared: isShared, to: self)
-        loop.checkSocketMemory(afterSending: byteCount, to: self)
     }
 
     /// Passes bytes to TLS, and flushes the channel after every ``Outbound/encryptionStep`` bytes.

@@ -81,7 +81,7 @@ final class BareSocket: PolledSocket {
 
     func close(wasReset: Bool = false) {
         guard let reader = detach() else { return }
-        loop.lingering.close(descriptor)
+        loop.lingering.close(descriptor, from: peer)
         reportEnd(to: reader, wasReset: wasReset)
     }
 
@@ -102,7 +102,7 @@ final class BareSocket: PolledSocket {
             try options?.setOption(.maxMessagesPerRead, value: 1)
             if !isReading { try options?.setOption(.autoRead, value: false) }
             loop.sessionlessChannels.register(opened, permit)
-            try opened.pipeline.syncOperations.addHandler(LingerHandler(descriptor, lingering: loop.lingering))
+            try opened.pipeline.syncOperations.addHandler(SocketMemoryHandler(descriptor, from: peer, loop: loop))
             for handler in handlers { try opened.pipeline.syncOperations.addHandler(handler) }
             if let action = onClose.take() { opened.closeFuture.assumeIsolated().whenComplete { _ in action() } }
         } catch {
