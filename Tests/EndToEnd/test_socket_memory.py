@@ -19,7 +19,8 @@ ROOT = token("root", ["admin"])
 MEMORY = 48 * MEBIBYTE
 # The response has about 100 KB, and needs no token.
 REQUEST = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n"
-LAST_REQUEST = REQUEST[:-2] + b"Connection: close\r\n\r\n"
+# In seconds. After a minute, timeouts would empty the sockets even without a limit.
+BEFORE_TIMEOUTS = 50
 
 
 @pytest.fixture
@@ -44,11 +45,14 @@ def slow_connection(node, source="127.0.0.1"):
     return wire
 
 
-def request_without_reading(node, request, source="127.0.0.1"):
-    """Returns the socket when the response has begun, or the node has reset the connection."""
+def request_without_reading(node, hangs_up, source="127.0.0.1"):
+    """Returns the socket when the response has begun, or the node has reset the connection. If the client hangs up, the
+    node closes the connection after its response."""
     wire = slow_connection(node, source)
-    with contextlib.suppress(ConnectionError):
-        wire.sendall(request)
+    with contextlib.suppress(OSError):
+        wire.sendall(REQUEST)
+        if hangs_up:
+            wire.shutdown(socket.SHUT_WR)
         wire.recv(1, socket.MSG_PEEK)
     return wire
 
@@ -75,7 +79,7 @@ def subscribe_without_reading(node, stack, count, size):
 def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small):
     with contextlib.ExitStack() as stack:
         for _ in range(600):
-            stack.enter_context(request_without_reading(small, REQUEST))
+            stack.enter_context(request_without_reading(small, hangs_up=False))
             if "closes the connections that use the most memory" in small.log.read_text():
                 break
         eventually("the memory guard has acted", lambda: "use the most memory" in small.log.read_text(), LIMIT)
@@ -108,8 +112,8 @@ def test_a_small_node_gives_each_socket_a_small_buffer(small):
 def test_finished_http_requests_leave_little_in_the_kernel(small):
     with contextlib.ExitStack() as stack:
         for _ in range(200):
-            stack.enter_context(request_without_reading(small, LAST_REQUEST))
-        eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, LIMIT)
+            stack.enter_context(request_without_reading(small, hangs_up=True))
+        eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, BEFORE_TIMEOUTS)
 
 
 @pytest.mark.parametrize("size", [60_000, 900_000], ids=["bare socket", "channel"])
@@ -118,14 +122,14 @@ def test_subscribers_that_hang_up_leave_little_in_the_kernel(small, size):
         for wire in subscribe_without_reading(small, stack, 100, size):
             with contextlib.suppress(OSError):  # the node may have reset it
                 wire.shutdown(socket.SHUT_WR)
-        eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, LIMIT)
+        eventually("the node has reset most sockets", lambda: sum(send_queues(small)) < MEMORY / 16, BEFORE_TIMEOUTS)
 
 
 def test_a_slow_client_gets_the_whole_response_while_another_address_fills_the_kernel(small):
-    with request_without_reading(small, LAST_REQUEST, "127.0.0.2") as wire, contextlib.ExitStack() as stack:
-        port = f":{wire.getsockname()[1]:04X} 04 "  # the state FIN_WAIT1
+    with request_without_reading(small, hangs_up=True, source="127.0.0.2") as wire, contextlib.ExitStack() as stack:
+        port = f":{wire.getsockname()[1]:04X} 09 "  # the state LAST_ACK
         eventually("the node has closed its end", lambda: port in Path("/proc/net/tcp").read_text())
         for _ in range(50):
-            stack.enter_context(request_without_reading(small, LAST_REQUEST))
+            stack.enter_context(request_without_reading(small, hangs_up=True))
         status, _, body = parsed(wire.makefile("rb").read())
     assert status == 200 and "paths" in json.loads(body)
