@@ -12,6 +12,8 @@ from bystanders import MEBIBYTE
 from cluster import Cluster, eventually
 from crowd import address, parsed, raise_own_limit, raw
 from live import LIMIT
+from test_floods import dial
+from test_strangers import GREETING
 from tokens import auth_flags, token
 from wire import masked
 
@@ -30,10 +32,15 @@ def small(tmp_path):
         yield cluster[0]
 
 
-def send_queues(node):
-    """The unsent bytes of each socket of the node's client port, including the sockets that the node has closed."""
+def queues(port):
+    """The unsent and the unread bytes of each socket at `host:port`, including the sockets that the node has closed."""
     rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-    return [int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{address(node)[1]:04X}")]
+    suffix = f":{int(port.split(':')[1]):04X}"
+    return [[int(count, 16) for count in row[4].split(":")] for row in rows if row[1].endswith(suffix)]
+
+
+def send_queues(node):
+    return [unsent for unsent, _ in queues(node.front)]
 
 
 def slow_connection(node, source="127.0.0.1"):
@@ -133,3 +140,18 @@ def test_a_slow_client_gets_the_whole_response_while_another_address_fills_the_k
             stack.enter_context(request_without_reading(small, hangs_up=True))
         status, _, body = parsed(wire.makefile("rb").read())
     assert status == 200 and "paths" in json.loads(body)
+
+
+def test_strangers_cannot_fill_the_socket_buffers_of_the_bus_port(small):
+    with contextlib.ExitStack() as stack:
+        strangers = [stack.enter_context(dial(small.bus)) for _ in range(200)]
+        small.pause()
+        for stranger in strangers:
+            stranger.setblocking(False)
+            with contextlib.suppress(OSError):
+                stranger.send(GREETING + bytes(500_000))  # frames of length 0
+        sent = sum(unread for _, unread in queues(small.bus))
+        small.resume()
+        eventually("the input is gone", lambda: not any(unread for _, unread in queues(small.bus)))
+        # Without a limit, the node would have read every frame.
+        assert 8 * small.metric("roost_bus_frames_refused_total", reason="truncated") < 0.75 * sent

@@ -15,13 +15,21 @@ final class BusConnection {
     fileprivate var isInSession = false
     fileprivate var isOpen = true
     fileprivate var stream: FrameStream
+    /// The kernel's memory for the socket at the last measurement, in bytes.
+    private var socketBytes = 0
+
+    /// The memory of the connection's unprocessed input, in this process and in the kernel.
+    fileprivate var heldBytes: Int { stream.heldBytes + socketBytes }
 
     fileprivate init(descriptor: Int32, source: NetworkAddress?, limit: Int, at now: MonotonicTime) {
         self.descriptor = descriptor
         self.source = source
         heard = now
         stream = FrameStream(limit: limit)
+        measureSocket()
     }
+
+    fileprivate func measureSocket() { socketBytes = SocketMemory.bytes(of: descriptor) }
 }
 
 /// The listening side of the bus, with limits that protect the node from unauthenticated connections.
@@ -39,6 +47,8 @@ final class BusPort {
     private static let pause = Duration.milliseconds(100)
     /// The port accepts at most this many connections in a row, then goes back to reading frames.
     private static let turn = 64
+    /// How often the port measures the sockets of all unauthenticated connections while they are sending.
+    private static let measuringInterval = Duration.milliseconds(5)
 
     private let listener: Int32
     private let settings: BusSettings
@@ -50,6 +60,7 @@ final class BusPort {
     private var hasPendingConnections = false
     private var buffer = [UInt8](repeating: 0, count: 256 * 1_024)
     private var acceptsFrom = MonotonicTime.zero
+    private var nextMeasurement = MonotonicTime.zero
     /// How many unauthenticated connections the port has closed since the last call of ``drainUnprovenCount()``.
     private var unprovenCount = 0
 
@@ -85,7 +96,9 @@ final class BusPort {
         // Check `isOpen`, because processing a frame on one connection can close another connection.
         for connection in ready where connection.isOpen {
             if !read(connection, wants: wants, frame: frame) { close(connection) }
-            if connection.node == nil { limitUnauthenticatedMemory() }
+            guard connection.node == nil else { continue }
+            measureStrangers(after: connection)
+            limitUnauthenticatedMemory()
         }
         let now = LinkClock.now()
         for connection in connections where expiry(of: connection) <= now { evict(connection) }
@@ -143,6 +156,7 @@ final class BusPort {
             let descriptor = Glibc.accept(listener, nil, nil)
             if descriptor >= 0 {
                 admit(descriptor, at: now)
+                limitUnauthenticatedMemory()
             } else if errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM {
                 guard let stranger = nextToEvict(among: connections) else { return acceptsFrom = now + Self.pause }
                 evict(stranger)
@@ -169,16 +183,26 @@ final class BusPort {
         if let stranger = nextToEvict(among: connections) { evict(stranger) }
     }
 
+    /// Measures the socket that was just read, and now and then those of all unauthenticated connections. Their buffers
+    /// can fill up long before it is their turn to be read.
+    private func measureStrangers(after read: BusConnection) {
+        if read.isOpen { read.measureSocket() }
+        guard LinkClock.now() >= nextMeasurement else { return }
+        for connection in connections where connection.node == nil { connection.measureSocket() }
+        nextMeasurement = LinkClock.now() + Self.measuringInterval
+    }
+
     /// Closes unauthenticated connections until their buffers fit within the total limit. The port must buffer a whole
     /// frame before it can authenticate the sender, so without a limit anybody could fill the memory.
     ///
-    /// Connections that buffer nothing stay open. Closing them would free no memory, and one of them may be a peer that
-    /// is about to send its handshake.
+    /// Connections that buffer little stay open. Closing them would not help, and one of them may be a peer that is
+    /// sending its handshake.
     private func limitUnauthenticatedMemory() {
-        var held = connections.reduce(0) { $0 + ($1.node == nil ? $1.stream.heldBytes : 0) }
+        var held = connections.reduce(0) { $0 + ($1.node == nil ? $1.heldBytes : 0) }
         while held > settings.unauthenticatedBytes {
-            guard let stranger = nextToEvict(among: connections.filter { $0.stream.heldBytes > 0 }) else { return }
-            held -= stranger.stream.heldBytes
+            let large = connections.filter { $0.heldBytes > SocketMemory.smallBytes }
+            guard let stranger = nextToEvict(among: large) else { return }
+            held -= stranger.heldBytes
             evict(stranger)
         }
     }

@@ -16,7 +16,7 @@ package struct BusSettings: Sendable {
     package var peerLimit = 1024
     /// Maximum number of incoming connections that have not authenticated. Default 256.
     package var unauthenticatedLimit = 256
-    /// Maximum memory for the incomplete frames of all unauthenticated connections, in bytes. Default 16 MiB.
+    /// Maximum memory for the unprocessed input of all unauthenticated connections, in bytes. Default 16 MiB.
     package var unauthenticatedBytes = 16 << 20
     /// How long a new connection may take to authenticate. Default 5 s. That allows several attempts, because a
     /// connecting peer repeats its handshake message at least once per second.
