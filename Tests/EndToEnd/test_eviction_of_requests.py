@@ -8,8 +8,9 @@ import struct
 
 import pytest
 
-from bystanders import MEBIBYTE
+from bystanders import MEBIBYTE, memory
 from cluster import LIMIT, Cluster
+from crowd import connection
 from live import Live
 from tokens import auth_flags, token
 
@@ -65,3 +66,15 @@ def test_a_subscriber_survives_requests_that_fill_the_memory(tmp_path, disconnec
             assert "errors" in response_on(connection)
         subscriber.publish("news/0", "still here")
         assert subscriber.event()["data"] == "still here"
+
+
+def test_an_idle_connection_keeps_no_memory_for_the_chunks_of_its_last_request():
+    head = b"POST /x HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+    request = head + b"1\r\n \r\n" * 10_000 + b"0\r\n\r\n"
+    with Cluster(1) as cluster, contextlib.ExitStack() as stack:
+        before = memory(cluster[0], "RssAnon")
+        for _ in range(150):
+            wire = stack.enter_context(connection(cluster[0]))
+            wire.sendall(request)
+            assert wire.recv(4_096).startswith(b"HTTP/1.1 404")
+        assert memory(cluster[0], "RssAnon") - before < 150 * 250_000

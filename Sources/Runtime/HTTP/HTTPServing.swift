@@ -29,7 +29,8 @@ struct HTTPServing: Sendable {
         let responder = router.buildResponder()
         let configuration = HTTP1Channel.Configuration(
             additionalChannelHandlers: [
-                ResponseEnds(), HTTPWatch(fronts: rest.fronts, idleTimeout: settings.timeouts.idle.timeAmount),
+                ChunkMerger(), ResponseEnds(),
+                HTTPWatch(fronts: rest.fronts, idleTimeout: settings.timeouts.idle.timeAmount),
             ],
             httpDecoderConfiguration: HTTP1Channel.Configuration.DecoderConfiguration(
                 maxHeaderFieldSize: settings.admission.headLimit, maxHeaderListSize: settings.admission.headLimit,
