@@ -75,6 +75,24 @@ struct MemoryGuardTests {
         }
     }
 
+    @Test("closes a quarter of the connections whenever a critical shortage grows, even if all seem small")
+    func unexplainedGrowth() async throws {
+        try await FrontFixture.run { fixture in
+            var clients: [BlockingSocket] = []
+            for _ in 0..<12 { clients.append(try await connect(to: fixture, holding: 0)) }
+            let memory = FakeMemory(used: 0)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            for (percent, expected) in [(118, 12), (120, 9), (121, 9), (125, 7)] {
+                memory.set(used: Self.limit * percent / 100)
+                try await waitUntil { await fixture.front.ports[0].figures().connections <= expected }
+                try await memory.waitForCheck()
+                #expect(await fixture.front.ports[0].figures().connections == expected)
+            }
+            withExtendedLifetime(clients) {}
+        }
+    }
+
     @Test("reports critical pressure even if a blocked loop keeps it from closing connections")
     func pressureWithBlockedLoop() async throws {
         try await FrontFixture.run { fixture in

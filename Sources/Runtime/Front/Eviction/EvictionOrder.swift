@@ -16,6 +16,12 @@ package struct ConnectionMemory: Sendable {
         growth.bytes = max(0, bytes - earlierBytes)
         return growth
     }
+
+    fileprivate var countedAsOne: ConnectionMemory {
+        var copy = self
+        copy.bytes = 1
+        return copy
+    }
 }
 
 /// Chooses the connections that a node closes when it is short of memory.
@@ -41,6 +47,13 @@ package enum EvictionOrder {
         // estimates can be far too low, and the node is about to run out of memory. So close large connections anyway.
         let large = connections.indices.filter { connections[$0].bytes >= largeBytes }
         return choose(among: large.map { connections[$0] }, freeing: excess, reserve: 0).map { large[$0] }
+    }
+
+    /// Chooses up to a quarter of all connections, from the users and addresses that have the most of them.
+    ///
+    /// This method ignores the estimates. It is the last resort against memory that the estimates overlook.
+    package static func chooseByCount(among connections: [ConnectionMemory]) -> [Int] {
+        choose(among: connections.map(\.countedAsOne), freeing: connections.count / 4, reserve: 0)
     }
 
     /// Returns the indexes of the connections to close, in order.
@@ -103,9 +116,12 @@ package struct MemoryEmergency {
     /// The memory limit plus a quarter, in bytes. Above this much resident memory, the system may soon kill the node.
     var ceiling: Int { limit + limit / 4 }
 
-    /// Records that the process now uses `used` bytes of memory. Returns true if a new emergency starts as a result.
+    /// Records that the process now uses `used` bytes of memory.
+    mutating func record(_ used: Int) { lowest = min(lowest, used) }
+
+    /// Like ``record(_:)``, but returns true if a new emergency starts as a result.
     package mutating func isReached(at used: Int) -> Bool {
-        lowest = min(lowest, used)
+        record(used)
         guard used > threshold, used > lowest + limit / 32 else { return false }
         lowest = used
         return true

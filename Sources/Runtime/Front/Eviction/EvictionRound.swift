@@ -46,11 +46,22 @@ struct EvictionRound {
         for (loop, candidates) in estimates { answers[loop] = (answers[loop]?.first ?? candidates, candidates) }
     }
 
+    private var allEntries: [Entry] {
+        answers.indices.flatMap { loop in (answers[loop]?.latest ?? []).map { (loop, $0) } }
+    }
+
+    /// See ``EvictionOrder/chooseByCount(among:)``.
+    func chooseByCount() -> [Entry] {
+        // In a fixed order, a client could shield its costly connections with empty ones.
+        let entries = allEntries.shuffled()
+        return EvictionOrder.chooseByCount(among: entries.map(\.candidate.memory)).map { entries[$0] }
+    }
+
     /// Returns the connections to close, in order.
     ///
     /// - Parameter used: the node's current memory use in bytes.
     func choose(used: Int) -> [Entry] {
-        let entries: [Entry] = answers.indices.flatMap { loop in (answers[loop]?.latest ?? []).map { (loop, $0) } }
+        let entries = allEntries
         guard isComplete else {
             return chooseByGrowth(among: entries.filter { responsiveLoops.contains($0.loop) }, used: used)
         }

@@ -89,6 +89,9 @@ private struct MemoryWatch {
     private let setPressure: (MemoryPressure) -> Void
     private var loops: LoopSurvey
     private var emergency: MemoryEmergency
+    /// Decides when to close connections regardless of their estimates: once at critical pressure, and then only after
+    /// further growth. So the node stops doing this if something else, such as topics, fills the memory.
+    private var lastResort: MemoryEmergency
     /// The current round of choosing connections to close, if it is still waiting for an event loop's memory estimates.
     private var openRound: EvictionRound?
     private var nextWarning = MonotonicTime.zero
@@ -108,6 +111,7 @@ private struct MemoryWatch {
         self.logger = logger
         self.setPressure = setPressure
         emergency = MemoryEmergency(limit: limit)
+        lastResort = emergency
     }
 
     /// Watches the memory until the guard is stopped.
@@ -133,6 +137,7 @@ private struct MemoryWatch {
         openRound = nil
         loops.discardAnswers()
         criticalSince = nil
+        lastResort = MemoryEmergency(limit: limit)
         pressure = .normal
     }
 
@@ -167,6 +172,7 @@ private struct MemoryWatch {
             return false
         }
         updatePressure(used: used, mayEvict: true)
+        lastResort.record(used)
         if openRound == nil {
             loops.discardAnswers()
         } else if !round.hasGrown(to: used), !round.missingLoops.contains(where: loops.isIdle) {
@@ -176,14 +182,20 @@ private struct MemoryWatch {
         }
         round.add(loops.estimate())
         openRound = round.isComplete ? nil : round
-        let chosen = round.choose(used: used)
+        var chosen = round.choose(used: used)
+        if round.isComplete {
+            if chosen.isEmpty { updatePressure(used: used, mayEvict: false) }
+            if pressure == .critical, lastResort.isReached(at: used) {
+                let ids = Set(chosen.map(\.candidate.id))
+                chosen += round.chooseByCount().filter { !ids.contains($0.candidate.id) }
+            }
+        }
         if let first = chosen.first {
             warnAboutClosing(chosen.count, startingWith: first.candidate.memory)
             loops.evict(chosen)
             return true
         }
         guard round.isComplete else { return true }
-        updatePressure(used: used, mayEvict: false)
         warnAboutRefusing(used: used)
         return false
     }
