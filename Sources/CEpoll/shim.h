@@ -3,6 +3,7 @@
 
 // System calls that Swift's Glibc module leaves out.
 #include <linux/sock_diag.h>
+#include <netinet/in.h>
 #include <stdint.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
@@ -29,6 +30,21 @@ static inline struct roost_socket_buffers roost_socket_buffers_of(int descriptor
     socklen_t length = sizeof memory;
     getsockopt(descriptor, SOL_SOCKET, SO_MEMINFO, memory, &length);
     return (struct roost_socket_buffers){memory[SK_MEMINFO_RMEM_ALLOC], memory[SK_MEMINFO_WMEM_QUEUED]};
+}
+
+// getpeername(2).
+static inline int roost_peer_address(int descriptor, struct sockaddr_storage *peer) {
+    socklen_t length = sizeof *peer;
+    return getpeername(descriptor, (struct sockaddr *)peer, &length);
+}
+
+// The local port of a socket, in network byte order; 0 if it has none.
+static inline uint16_t roost_local_port(int descriptor) {
+    // IPv4 and IPv6 addresses have their port at the same place.
+    struct sockaddr_in6 address = {0};
+    socklen_t length = sizeof address;
+    getsockname(descriptor, (struct sockaddr *)&address, &length);
+    return address.sin6_family == AF_INET || address.sin6_family == AF_INET6 ? address.sin6_port : 0;
 }
 
 #endif

@@ -12,6 +12,7 @@ from bystanders import MEBIBYTE
 from cluster import Cluster, eventually
 from crowd import address, parsed, raise_own_limit, raw
 from live import LIMIT
+from node_threads import frozen, loop_threads
 from test_floods import dial
 from test_strangers import GREETING
 from tokens import auth_flags, token
@@ -108,6 +109,17 @@ def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
         subscribe_without_reading(small, stack, 1_500, 120_000)
         # The kernel lists the sockets one by one, so the sum can include some that the node has reset meanwhile.
         assert max(peak[0], sum(send_queues(small))) < 2 * MEMORY
+
+
+def test_the_node_frees_unread_input_while_its_event_loops_are_blocked(small):
+    with contextlib.ExitStack() as stack:
+        wires = [stack.enter_context(raw(small, f"/live?token={ROOT}")[0]) for _ in range(1_200)]
+        for loop in loop_threads(small):
+            stack.enter_context(frozen(loop))
+        for wire in wires:
+            with contextlib.suppress(ConnectionError):
+                wire.sendall(bytes(60_000))
+        eventually("the input fits", lambda: sum(unread for _, unread in queues(small.front)) < MEMORY, LIMIT)
 
 
 def test_a_small_node_gives_each_socket_a_small_buffer(small):

@@ -15,6 +15,11 @@ struct LoopSurvey {
     /// The time that closed connections get to release their memory before the guard measures again.
     private static let releaseTime: Duration = .milliseconds(50)
 
+    /// The longest time between two calls of ``whileWaiting``.
+    private static let waitingStep: Duration = .milliseconds(20)
+
+    /// Work that cannot wait for the loops. It runs again and again while a method of this type waits or sleeps.
+    var whileWaiting: (() -> Void)?
     private let ports: [FrontPort]
     private let mailbox: DiskMailbox<Event>
     /// The number of unanswered requests of each loop.
@@ -78,7 +83,9 @@ struct LoopSurvey {
     }
 
     private mutating func collectAnswers(until deadline: MonotonicTime) {
-        for event in mailbox.drain(until: deadline) {
+        whileWaiting?()
+        let end = whileWaiting == nil ? deadline : min(deadline, LinkClock.now() + Self.waitingStep)
+        for event in mailbox.drain(until: end) {
             switch event {
             case .estimated(let loop, let candidates):
                 unanswered[loop] -= 1

@@ -21,18 +21,22 @@ package struct MemoryGuard: Sendable {
     package struct Gauge: Sendable {
         fileprivate let resident: @Sendable () -> Int
         fileprivate let inUse: @Sendable () -> Int
+        fileprivate let includesSockets: Bool
 
         /// - Parameters:
         ///   - resident: a fast function that returns the resident memory.
         ///   - inUse: returns the resident memory minus the allocator's unused memory. This function may be slow.
-        package init(resident: @escaping @Sendable () -> Int, inUse: @escaping @Sendable () -> Int) {
-            (self.resident, self.inUse) = (resident, inUse)
+        ///   - includesSockets: whether both include the kernel's socket buffers. If so, the guard may reset sockets.
+        package init(
+            resident: @escaping @Sendable () -> Int, inUse: @escaping @Sendable () -> Int, includesSockets: Bool = false
+        ) {
+            (self.resident, self.inUse, self.includesSockets) = (resident, inUse, includesSockets)
         }
 
         /// Measures this process, including the kernel's buffers for its sockets.
         package static let process = Gauge(
             resident: { Int(clamping: ProcessUsage.memory) + SocketMemory.recentTotal() },
-            inUse: { MemoryGuard.trimHeap() + SocketMemory.measureTotal() })
+            inUse: { MemoryGuard.trimHeap() + SocketMemory.measureTotal() }, includesSockets: true)
     }
 
     private let mailbox = DiskMailbox<LoopSurvey.Event>()
@@ -116,10 +120,18 @@ private struct MemoryWatch {
 
     /// Watches the memory until the guard is stopped.
     mutating func run() {
+        let evictSockets = { [limit, logger] in
+            let count = SocketEviction.run(limit: limit)
+            guard count > 0 else { return }
+            logger.warning(
+                "socket buffers take the node far above limits.memory-bytes: it resets their connections",
+                metadata: ["connections": "\(count)", "limit": "\(limit)"])
+        }
         while !loops.isStopped {
             let resident = gauge.resident()
             let interval = (limit - resident) / Self.growthRate
             var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
+            loops.whileWaiting = resident > limit && gauge.includesSockets ? evictSockets : nil
             if resident <= limit {
                 emergency = MemoryEmergency(limit: limit)
                 endShortage()

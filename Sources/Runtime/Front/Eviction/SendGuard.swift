@@ -28,8 +28,7 @@ struct SendGuard {
         unmeasuredBytes += byteCount
         if unmeasuredBytes >= Self.measuringInterval || shortageEnd.map({ LinkClock.now() >= $0 }) == true {
             unmeasuredBytes = 0
-            // Sockets may always use a little memory. Otherwise a node that is full of topics could send nothing.
-            let room = max(MemoryEmergency(limit: limit).threshold - Int(clamping: ProcessUsage.memory), limit / 16)
+            let room = SocketMemory.room(within: limit)
             shortageEnd = SocketMemory.exceeds(room) ? LinkClock.now() + Self.shortageInterval : nil
         }
         return shortageEnd != nil

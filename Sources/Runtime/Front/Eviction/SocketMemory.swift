@@ -24,6 +24,17 @@ enum SocketMemory {
     /// Makes sure that later totals include this descriptor.
     static func include(_ descriptor: CInt) { highestDescriptor.max(descriptor, ordering: .relaxed) }
 
+    /// A range that contains the descriptors of all clients' sockets.
+    static var descriptors: ClosedRange<CInt> { 0...highestDescriptor.load(ordering: .relaxed) }
+
+    /// How many bytes all sockets may use before they take the node above ``MemoryEmergency/threshold``. They may always
+    /// use a little, or else a node that is full of topics could send nothing.
+    ///
+    /// - Parameter limit: the memory limit of the process in bytes.
+    static func room(within limit: Int) -> Int {
+        max(MemoryEmergency(limit: limit).threshold - Int(clamping: ProcessUsage.memory), limit / 16)
+    }
+
     /// The memory of one socket's buffers, in bytes; 0 if the descriptor is not a socket.
     static func bytes(of descriptor: CInt) -> Int {
         let buffers = roost_socket_buffers_of(descriptor)
@@ -77,7 +88,7 @@ enum SocketMemory {
         var sum = 0
         let ofMachine = machineBytes
         if ofMachine ?? .max >= negligibleBytes {
-            for descriptor in 0...highestDescriptor.load(ordering: .relaxed) { sum += bytes(of: descriptor) }
+            for descriptor in descriptors { sum += bytes(of: descriptor) }
         }
         total.store(sum, ordering: .relaxed)
         earlierMachineBytes.store(ofMachine ?? 0, ordering: .relaxed)

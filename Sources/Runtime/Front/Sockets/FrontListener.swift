@@ -68,6 +68,7 @@ package struct FrontListener: Sendable {
             if var bytes = front.confined?.settings.output.socketBytes.map({ CInt(clamping: $0) }) {
                 setsockopt(descriptor, CInt(IPPROTO_TCP), TCP_NOTSENT_LOWAT, &bytes, socklen_t(MemoryLayout<CInt>.size))
             }
+            SocketEviction.allow(listener: descriptor)
             let acceptor = Acceptor(descriptor, on: front.eventLoop, poller: poller, fronts: fronts, service: service)
             try pipeline.addHandler(acceptor)
             try poller.add(acceptor)
