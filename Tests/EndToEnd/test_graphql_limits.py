@@ -50,7 +50,25 @@ def test_a_fragment_counts_each_time_it_is_used(socket):
 
 def test_nested_list_types_cannot_multiply_a_variable(socket):
     query = 'mutation ($v: %sInt%s) { publish(topic: "t", message: {v: $v}) { id } }' % ("[" * 60, "]" * 60)
-    assert "100000 list items" in error(socket, query, v=[1] * 2_000)
+    assert "at most 2 lists" in error(socket, query, v=[1] * 2_000)
+
+
+def test_wrapped_values_count_as_list_items(socket):
+    query = 'mutation ($v: [[Int]]) { publish(topic: "t", message: {v: $v}) { id } }'
+    assert "100000 list items" in error(socket, query, v=[1] * 50_001)
+
+
+def test_nested_list_types_cannot_expand_a_default(socket, node):
+    field = 'publish(topic: "t", message: {v: $v}) @skip(if: true) { id }'
+    query = "mutation ($v: %sInt%s = [%s]) { %s }" % ("[" * 60, "]" * 60, "0 " * 100, field)
+    assert "at most 2 lists" in str(node.call("POST", "/graphql", {"query": query}))
+    assert "at most 2 lists" in error(socket, query)
+
+
+@pytest.mark.parametrize("value", ["x" * 1_000, "\x01" * 150], ids=["plain", "escaped"])
+def test_arguments_expand_in_proportion_to_the_request(socket, value):
+    query = 'mutation ($v: String!) { publish(topic: "t", message: [%s]) { id } }' % ("$v " * 500)
+    assert "128 times" in error(socket, query, v=value)
 
 
 def test_a_variable_inside_a_literal_counts_towards_the_depth_of_a_message(socket, node, topic, connect_client):

@@ -40,7 +40,7 @@ struct GraphQLOperation {
     }
 
     /// The approximate memory of the operation in bytes.
-    var heldBytes: Int { plan.size + execution.heldBytes }
+    var heldBytes: Int { execution.requestBytes + execution.heldBytes }
 
     var branch: BranchID { BranchID(rawValue: number) }
 

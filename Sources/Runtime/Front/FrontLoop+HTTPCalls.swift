@@ -6,12 +6,12 @@ extension FrontLoop {
     /// Runs commands in order on behalf of one principal. `answer` receives one reply for each.
     func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress?,
-        holding earlierBytes: Int, isClientGone: (@Sendable () -> Bool)?,
+        holding earlierBytes: Int, requestBytes: Int = 0, isClientGone: (@Sendable () -> Bool)?,
         answer: @escaping @Sendable ([Reply]) -> Void
     ) {
         let call = HTTPCall(
-            commands, as: principal, from: address, holding: earlierBytes, isClientGone: isClientGone, each: nil,
-            answer: answer)
+            commands, as: principal, from: address, holding: earlierBytes, requestBytes: requestBytes,
+            isClientGone: isClientGone, each: nil, answer: answer)
         guard !commands.isEmpty else { return call.sendReplies() }
         guard !call.isAbandoned else { return call.end(because: HTTPCall.clientIsGone, at: settings.clock().wall) }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)

@@ -167,11 +167,12 @@ package final class FrontPort: MailboxReader {
     /// - Parameters:
     ///   - address: the client's address; nil for internal commands.
     ///   - earlierBytes: the memory still used by earlier replies to the same HTTP request.
+    ///   - requestBytes: the memory of the parsed request. It counts for eviction, but not for the limit on replies.
     ///   - isClientGone: returns true once the client has disconnected. The remaining commands are then refused,
     ///     provided that none of them changes anything.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
-        holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
+        holding earlierBytes: Int = 0, requestBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
     ) async -> [Reply] {
         await withCheckedContinuation { continuation in
             eventLoop.execute { [loop] in
@@ -179,8 +180,8 @@ package final class FrontPort: MailboxReader {
                     return continuation.resume(returning: commands.map { _ in .refused(.draining) })
                 }
                 loop.perform(
-                    commands, as: principal, from: address, holding: earlierBytes, isClientGone: isClientGone,
-                    answer: { continuation.resume(returning: $0) })
+                    commands, as: principal, from: address, holding: earlierBytes, requestBytes: requestBytes,
+                    isClientGone: isClientGone, answer: { continuation.resume(returning: $0) })
             }
         }
     }

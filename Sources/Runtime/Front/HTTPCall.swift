@@ -29,12 +29,14 @@ final class HTTPCall {
     /// The number of unanswered commands that may change something.
     private var pendingWrites: Int
     private let isClientGone: (@Sendable () -> Bool)?
+    private let requestBytes: Int
     private let each: (@Sendable (Reply) -> Void)?
     private var answer: (@Sendable ([Reply]) -> Void)?
 
     /// - Parameters:
     ///   - address: the client's address; nil for internal calls.
     ///   - earlierBytes: how many bytes are still in memory from earlier replies to the same HTTP request.
+    ///   - requestBytes: the memory of the parsed request. It counts for eviction, but not for the limit on replies.
     ///   - isClientGone: returns true after the client has disconnected. Pass nil if the call must finish even without
     ///     a client.
     ///   - each: called with every reply as it arrives. A command can have several replies. Pass nil if you need only
@@ -42,7 +44,7 @@ final class HTTPCall {
     ///   - answer: called once at the end, with the final reply to each command, in order.
     init(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
-        holding earlierBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil,
+        holding earlierBytes: Int = 0, requestBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil,
         each: (@Sendable (Reply) -> Void)? = nil, answer: @escaping @Sendable ([Reply]) -> Void
     ) {
         self.commands = commands
@@ -51,6 +53,7 @@ final class HTTPCall {
         replies = Array(repeating: nil, count: commands.count)
         missing = commands.count
         replyBytes = earlierBytes
+        self.requestBytes = requestBytes
         pendingWrites = commands.filter { !$0.isLookup }.count
         self.isClientGone = isClientGone
         self.each = each
@@ -64,9 +67,9 @@ final class HTTPCall {
         }
     }
 
-    /// The approximate memory of the call's messages and replies, in bytes.
+    /// The approximate memory of the call's request, messages and replies, in bytes.
     var heldBytes: Int {
-        var bytes = replyBytes
+        var bytes = requestBytes + replyBytes
         for (command, reply) in zip(commands, replies) {
             switch command {
             case .publish(let publish): bytes += publish.payload.count

@@ -42,7 +42,7 @@ struct GraphQLEndpoint: Sendable {
                 case .needs(let commands):
                     let replies = await rest.front(of: context).perform(
                         commands, as: principal, from: context.address, holding: heldBytes,
-                        isClientGone: { !channel.isActive })
+                        requestBytes: body.count + call.requestBytes, isClientGone: { !channel.isActive })
                     for reply in replies { heldBytes += reply.resultBytes }
                     call.addReplies(replies)
                 }

@@ -8,6 +8,14 @@ struct GraphQLArgumentBudget {
         variableSizes = variables.mapValues { $0.size() }
     }
 
+    /// Throws if the arguments are out of proportion to the size of the document and its variables.
+    func checkGrowth(from requestBytes: Int) throws(GraphQLError) {
+        guard usedBytes > requestBytes * GraphQLLimits.argumentGrowth else { return }
+        throw GraphQLError(
+            "the arguments exceed \(GraphQLLimits.argumentGrowth) times the size of the request, counting each use "
+                + "of a variable; send several smaller requests", code: "QUERY_TOO_COMPLEX")
+    }
+
     /// Counts one use of the arguments. Throws if the total exceeds ``GraphQLLimits/argumentBytes``.
     mutating func charge(_ arguments: [GraphQLDocument.Argument]) throws(GraphQLError) {
         for argument in arguments {

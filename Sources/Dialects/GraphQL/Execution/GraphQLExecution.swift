@@ -54,6 +54,9 @@ struct GraphQLExecution: Sendable {
     /// history.
     var heldBytes: Int { replies.count * 65_536 }
 
+    /// The approximate memory of the plan and the pending commands in bytes.
+    var requestBytes: Int { plan.heldBytes + missing.count * 512 }
+
     /// Stores the broker's reply to the pending command for `path`.
     mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) { replies[path] = reply }
 

@@ -52,10 +52,12 @@ struct GraphQLPlan: Sendable {
     /// The document, the operation name and the variables, concatenated. Plans with the same key produce the same
     /// results.
     let key: [UInt8]
-    /// The plan's estimated memory use in bytes. It counts towards the connection's limits.
+    /// The plan's size in bytes. It counts towards the connection's limits.
     ///
     /// It covers the syntax tree, plus either the request text or the expanded arguments, whichever is larger.
     let size: Int
+    /// The approximate memory of the plan and its expanded arguments in bytes. It counts for eviction.
+    let heldBytes: Int
 
     private static func fieldCount(of selections: [GraphQLDocument.Selection]) -> Int {
         var count = 0
@@ -93,6 +95,7 @@ struct GraphQLPlan: Sendable {
             for group in collection.groups(of: [operation.selections], on: GraphQLSchema.root(of: operation.kind)) {
                 try budget.charge(group.first.arguments)
             }
+            try budget.checkGrowth(from: request.query.utf8.count + (request.variables?.bytes.count ?? 0))
         } catch {
             throw Rejection(errors: [error])
         }
@@ -107,7 +110,14 @@ struct GraphQLPlan: Sendable {
         // Estimate the extra memory of a subscription. It keeps its selections with all fragments expanded, so it can
         // be much larger than the document.
         let expandedTokens = operation.kind == .subscription ? 2 * Self.fieldCount(of: selections) : 0
-        size = max(key.count, budget.usedBytes) + (document.tokenCount + expandedTokens) * Self.tokenBytes
+        let treeBytes = (document.tokenCount + expandedTokens) * Self.tokenBytes
+        size = max(key.count, budget.usedBytes) + treeBytes
+        // The tree has its own copy of the document's strings, and a field of one token takes twice the usual memory.
+        var bytes: Int = key.count + request.query.utf8.count + budget.usedBytes
+        bytes += 2 * treeBytes
+        // The plan keeps every variable, even if only skipped fields use it.
+        for value in collection.variables.values { bytes += value.heldBytes }
+        heldBytes = bytes
     }
 
     private static func operation(

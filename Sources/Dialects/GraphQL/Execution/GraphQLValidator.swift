@@ -124,6 +124,12 @@ struct GraphQLValidator {
                     "Variable \"$\(variable.name)\" cannot be non-input type \"\(variable.type)\".", variable.location)
                 continue
             }
+            guard variable.type.listDepth <= GraphQLLimits.listDepth else {
+                try report(
+                    "The type of \"$\(variable.name)\" may nest at most \(GraphQLLimits.listDepth) lists; use JSON.",
+                    variable.location)
+                continue
+            }
             if let value = variable.defaultValue {
                 try check(value, as: variable.type, at: variable.location)
             }

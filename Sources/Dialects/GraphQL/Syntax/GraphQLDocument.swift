@@ -91,6 +91,15 @@ indirect enum GraphQLTypeReference: Equatable, Sendable, CustomStringConvertible
         }
     }
 
+    /// The number of lists around the innermost type.
+    var listDepth: Int {
+        switch self {
+        case .named: 0
+        case .list(let item): 1 + item.listDepth
+        case .nonNull(let type): type.listDepth
+        }
+    }
+
     /// The type without its outermost `!`.
     var nullable: GraphQLTypeReference {
         if case .nonNull(let type) = self { type } else { self }
@@ -131,7 +140,8 @@ indirect enum GraphQLValue: Equatable, Sendable {
         let content: Int =
             switch self {
             case .null, .bool: 0
-            case .int(let text), .float(let text), .string(let text), .enumeration(let text): text.utf8.count
+            case .int(let text), .float(let text), .enumeration(let text): text.utf8.count
+            case .string(let text): Self.escapedSize(of: text)
             case .json(let text): text.count
             case .variable(let name): name.utf8.count + variables[name, default: 0]
             case .list(let items): items.reduce(0) { $0 + $1.size(variables: variables) }
@@ -139,6 +149,31 @@ indirect enum GraphQLValue: Equatable, Sendable {
                 members.reduce(0) { $0 + $1.name.utf8.count + $1.value.size(variables: variables) }
             }
         return content + 16
+    }
+
+    /// The size of a string in JSON, without the quotes around it.
+    private static func escapedSize(of text: String) -> Int {
+        var size = 0
+        for byte in text.utf8 {
+            switch byte {
+            case UInt8(ascii: "\""), UInt8(ascii: "\\"), UInt8(ascii: "\n"), UInt8(ascii: "\r"), UInt8(ascii: "\t"):
+                size += 2
+            case 0..<0x20: size += 6
+            default: size += 1
+            }
+        }
+        return size
+    }
+
+    /// The approximate memory of this value in bytes. Every value, nested or not, has its own allocation.
+    var heldBytes: Int {
+        var bytes = 80
+        switch self {
+        case .list(let items): for item in items { bytes += item.heldBytes }
+        case .object(let members): for member in members { bytes += member.value.heldBytes }
+        case .null, .bool, .int, .float, .string, .enumeration, .variable, .json: bytes += size()
+        }
+        return bytes
     }
 
     /// A description for error messages.

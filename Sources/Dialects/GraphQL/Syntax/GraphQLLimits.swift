@@ -19,6 +19,11 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let nameBytes = 255
     /// The maximum size of a request's arguments. Variables and fragments count each time they are used.
     static let argumentBytes = 4 << 20
+    /// How many times larger than a request its arguments may be.
+    static let argumentGrowth = 128
+    /// The maximum number of nested lists in a variable's type. Coercion wraps a single value in one list per level, so
+    /// a deep type multiplies the memory of every item.
+    static let listDepth = 2
     /// The maximum total number of list items in a request's variables, not counting lists inside `JSON` values.
     static let listItems = 100_000
     /// The maximum number of fields and fragments in a subscription. The limit is low, because the node processes all
