@@ -37,7 +37,9 @@ def queues(port):
     """The unsent and the unread bytes of each socket at `host:port`, including the sockets that the node has closed."""
     rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
     suffix = f":{int(port.split(':')[1]):04X}"
-    return [[int(count, 16) for count in row[4].split(":")] for row in rows if row[1].endswith(suffix)]
+    # The kernel can list a socket twice if others come and go meanwhile.
+    by_peer = {row[2]: row[4] for row in rows if row[1].endswith(suffix)}
+    return [[int(count, 16) for count in both.split(":")] for both in by_peer.values()]
 
 
 def send_queues(node):
