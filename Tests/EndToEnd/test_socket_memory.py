@@ -10,7 +10,7 @@ import pytest
 
 from bystanders import MEBIBYTE
 from cluster import Cluster, eventually
-from crowd import address, parsed, raise_own_limit, raw
+from crowd import address, closed, parsed, raise_own_limit, raw
 from live import LIMIT
 from node_threads import frozen, loop_threads
 from test_floods import dial
@@ -93,7 +93,7 @@ def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small)
             if "closes the connections that use the most memory" in small.log.read_text():
                 break
         eventually("the memory guard has acted", lambda: "use the most memory" in small.log.read_text(), LIMIT)
-        assert sum(send_queues(small)) < MEMORY
+        eventually("the node has closed connections", lambda: closed(small, "memory") > 0, LIMIT)
 
 
 def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
@@ -122,6 +122,7 @@ def test_the_node_frees_unread_input_while_its_event_loops_are_blocked(small):
             with contextlib.suppress(ConnectionError):
                 wire.sendall(bytes(60_000))
         eventually("the input fits", lambda: sum(unread for _, unread in queues(small.front)) < MEMORY, LIMIT)
+    assert small.call("GET", "/healthz")[0] == 200
 
 
 def test_a_small_node_gives_each_socket_a_small_buffer(small):
@@ -160,12 +161,16 @@ def test_strangers_cannot_fill_the_socket_buffers_of_the_bus_port(small):
     with contextlib.ExitStack() as stack:
         strangers = [stack.enter_context(dial(small.bus)) for _ in range(200)]
         small.pause()
+        sent = 0
         for stranger in strangers:
             stranger.setblocking(False)
             with contextlib.suppress(OSError):
-                stranger.send(GREETING + bytes(500_000))  # frames of length 0
-        sent = sum(unread for _, unread in queues(small.bus))
+                sent += stranger.send(GREETING + bytes(500_000))  # frames of length 0
+        buffered = sum(unread for _, unread in queues(small.bus))
         small.resume()
+        if buffered < 32 * MEBIBYTE:
+            pytest.skip("this system's socket buffers are too small to fill the memory")
         eventually("the input is gone", lambda: not any(unread for _, unread in queues(small.bus)))
+        eventually("strangers are closed", lambda: small.metric("roost_bus_frames_refused_total", reason="unproven"))
         # Without a limit, the node would have read every frame.
         assert 8 * small.metric("roost_bus_frames_refused_total", reason="truncated") < 0.75 * sent

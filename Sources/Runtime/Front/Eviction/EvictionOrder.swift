@@ -49,11 +49,11 @@ package enum EvictionOrder {
         return choose(among: large.map { connections[$0] }, freeing: excess, reserve: 0).map { large[$0] }
     }
 
-    /// Chooses up to a quarter of all connections, from the users and addresses that have the most of them.
+    /// Chooses a quarter of all connections, beginning with the users and addresses that have the most of them.
     ///
     /// This method ignores the estimates. It is the last resort against memory that the estimates overlook.
     package static func chooseByCount(among connections: [ConnectionMemory]) -> [Int] {
-        choose(among: connections.map(\.countedAsOne), freeing: connections.count / 4, reserve: 0)
+        ranking(of: connections.map(\.countedAsOne)).prefix(connections.count / 4).map(\.index)
     }
 
     /// Returns the indexes of the connections to close, in order.
@@ -67,6 +67,19 @@ package enum EvictionOrder {
     ///   - reserve: how many bytes the connections may always use in total. If they use less than this, no connection
     ///     is chosen, because something else must be using up the memory.
     package static func choose(among connections: [ConnectionMemory], freeing excess: Int, reserve: Int) -> [Int] {
+        let scores = ranking(of: connections)
+        var left = min(excess, connections.reduce(0) { $0 + $1.bytes } - reserve)
+        var chosen: [Int] = []
+        for (index, score) in scores {
+            guard left > 0, score > scores[0].score / 2 else { break }
+            chosen.append(index)
+            left -= connections[index].bytes
+        }
+        return chosen
+    }
+
+    /// Returns the indexes of all connections, worst offenders first.
+    private static func ranking(of connections: [ConnectionMemory]) -> [(index: Int, score: Int)] {
         var owners: [QuotaOwner: Int] = [:]
         var addresses: [NetworkAddress?: Int] = [:]
         var scores: [(index: Int, score: Int)] = []
@@ -81,15 +94,7 @@ package enum EvictionOrder {
             (owners[connection.owner], addresses[connection.address]) = (ofOwner, ofAddress)
             scores.append((index, ofOwner + ofAddress))
         }
-        scores.sort { $0.score > $1.score }
-        var left = min(excess, owners.values.reduce(0, +) - reserve)
-        var chosen: [Int] = []
-        for (index, score) in scores {
-            guard left > 0, score > scores[0].score / 2 else { break }
-            chosen.append(index)
-            left -= connections[index].bytes
-        }
-        return chosen
+        return scores.sorted { $0.score > $1.score }
     }
 }
 

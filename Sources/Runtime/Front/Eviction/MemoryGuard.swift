@@ -94,7 +94,7 @@ private struct MemoryWatch {
     private var loops: LoopSurvey
     private var emergency: MemoryEmergency
     /// Decides when to close connections regardless of their estimates: once at critical pressure, and then only after
-    /// further growth. So the node stops doing this if something else, such as topics, fills the memory.
+    /// further growth. So a node that merely stays full of topics does not keep closing connections.
     private var lastResort: MemoryEmergency
     /// The current round of choosing connections to close, if it is still waiting for an event loop's memory estimates.
     private var openRound: EvictionRound?
@@ -120,18 +120,12 @@ private struct MemoryWatch {
 
     /// Watches the memory until the guard is stopped.
     mutating func run() {
-        let evictSockets = { [limit, logger] in
-            let count = SocketEviction.run(limit: limit)
-            guard count > 0 else { return }
-            logger.warning(
-                "socket buffers take the node far above limits.memory-bytes: it resets their connections",
-                metadata: ["connections": "\(count)", "limit": "\(limit)"])
-        }
+        let sockets = SocketEviction(limit: limit, logger: logger)
         while !loops.isStopped {
             let resident = gauge.resident()
             let interval = (limit - resident) / Self.growthRate
             var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
-            loops.whileWaiting = resident > limit && gauge.includesSockets ? evictSockets : nil
+            loops.whileWaiting = resident > limit && gauge.includesSockets ? { sockets.run() } : nil
             if resident <= limit {
                 emergency = MemoryEmergency(limit: limit)
                 endShortage()
@@ -174,7 +168,7 @@ private struct MemoryWatch {
     ///
     /// - Returns: true if it has closed connections, or still waits for the answer of an event loop.
     private mutating func reduceMemory() -> Bool {
-        let used = gauge.inUse()
+        var used = gauge.inUse()
         var round =
             openRound
             ?? EvictionRound(
@@ -193,6 +187,13 @@ private struct MemoryWatch {
             return true
         }
         round.add(loops.estimate())
+        // Memory may have been freed during the wait for the estimates. Do not free it twice.
+        used = min(used, gauge.resident())
+        guard used > limit else {
+            endShortage()
+            return true
+        }
+        updatePressure(used: used, mayEvict: true)
         openRound = round.isComplete ? nil : round
         var chosen = round.choose(used: used)
         if round.isComplete {

@@ -1,24 +1,46 @@
 import CEpoll
 import Glibc
+import Logging
+import Model
 import Synchronization
 
 /// Resets clients' sockets from the ``MemoryGuard``'s thread, without the help of their event loops.
 ///
 /// Clients can fill their receive buffers however busy the loops are. A loop that is flooded in this way can take
 /// seconds to answer the guard.
-enum SocketEviction {
+final class SocketEviction {
+    private static let warningInterval: Duration = .seconds(1)
     private static let clientPorts = Mutex<Set<UInt16>>([])
 
     /// Allows the eviction of the connections that a listening socket accepts.
     static func allow(listener: CInt) { _ = clientPorts.withLock { $0.insert(roost_local_port(listener)) } }
 
-    /// Resets sockets if their buffers exceed ``SocketMemory/room(within:)``. Returns how many it has reset.
-    ///
+    private let limit: Int
+    private let logger: Logger
+    private var nextRun = MonotonicTime.zero
+    private var nextWarning = MonotonicTime.zero
+
     /// - Parameter limit: the memory limit of the process in bytes.
-    static func run(limit: Int) -> Int {
-        let room = SocketMemory.room(within: limit)
-        guard SocketMemory.exceeds(room) else { return 0 }
-        let ports = clientPorts.withLock { $0 }
+    init(limit: Int, logger: Logger) { (self.limit, self.logger) = (limit, logger) }
+
+    /// Resets sockets if their buffers exceed ``SocketMemory/room(within:)``.
+    func run() {
+        let (start, room) = (LinkClock.now(), SocketMemory.room(within: limit))
+        guard start >= nextRun, SocketMemory.exceeds(room) else { return }
+        if resetSockets(toFit: room) == 0 {
+            // The search may keep failing, for example if the buffers belong to peers. Limit its CPU use.
+            nextRun = start + (LinkClock.now() - start) * 10
+        } else if start >= nextWarning {
+            nextWarning = start + Self.warningInterval
+            logger.warning(
+                "socket buffers take the node far above limits.memory-bytes: it resets their connections",
+                metadata: ["limit": "\(limit)"])
+        }
+    }
+
+    /// Returns how many sockets it has chosen.
+    private func resetSockets(toFit room: Int) -> Int {
+        let ports = Self.clientPorts.withLock { $0 }
         let sockets = SocketMemory.descriptors.compactMap { descriptor in
             memory(of: descriptor, at: ports).map { (descriptor: descriptor, memory: $0) }
         }
@@ -28,7 +50,9 @@ enum SocketEviction {
             // The descriptor's owner may have closed it meanwhile. A duplicate cannot change after the check.
             let duplicate = fcntl(sockets[index].descriptor, F_DUPFD_CLOEXEC, 0)
             guard duplicate >= 0 else { continue }
-            if memory(of: duplicate, at: ports) != nil { SocketMemory.reset(duplicate) }
+            if let now = memory(of: duplicate, at: ports), now.address == sockets[index].memory.address {
+                SocketMemory.reset(duplicate)
+            }
             close(duplicate)
         }
         _ = SocketMemory.measureTotal()
@@ -36,7 +60,7 @@ enum SocketEviction {
     }
 
     /// Returns nil unless the descriptor is a client's socket whose buffers are worth freeing.
-    private static func memory(of descriptor: CInt, at ports: Set<UInt16>) -> ConnectionMemory? {
+    private func memory(of descriptor: CInt, at ports: Set<UInt16>) -> ConnectionMemory? {
         let bytes = SocketMemory.bytes(of: descriptor)
         var peer = sockaddr_storage()
         guard bytes >= SocketMemory.smallBytes, ports.contains(roost_local_port(descriptor)),
