@@ -201,9 +201,25 @@ struct TopicConfirmationTests {
         #expect(replies(left) == ["created vault"])
     }
 
-    @Test("do not wait for a peer that is unreachable or too old", arguments: [true, false])
-    func absentPeer(isUnreachable: Bool) throws {
+    @Test("hold a private topic back until a silent peer answers or dies", arguments: ["answers", "dies", "is silent"])
+    func silentPeer(outcome: String) throws {
+        let peer = right.ledger.home
+        left.run { $0.peersChanged(LivingPeers(runs: [peer], unreachable: [peer.node]), at: left.now, into: &$1) }
         left.send(create(.ownerOnly), from: alice)
+        try exchange(for: 3_000, recordsOf: [])
+        #expect(replies(left) == [])
+        if outcome != "is silent" {
+            left.run { $0.peersChanged(LivingPeers(runs: outcome == "dies" ? [] : [peer]), at: left.now, into: &$1) }
+        }
+        try exchange(for: 7_200, recordsOf: outcome == "answers" ? nil : [])
+        let refusal = Words.of(Reply.refused(.unconfirmedCreation(vault)))
+        #expect(replies(left) == [outcome == "is silent" ? refusal : "created vault"])
+    }
+
+    @Test(
+        "do not wait for a peer that is too old, nor for a silent one if the topic is public", arguments: [true, false])
+    func absentPeer(isUnreachable: Bool) throws {
+        left.send(create(isUnreachable ? .standard : .ownerOnly), from: alice)
         left.turn()
         let probe = try #require(left.peerMessages.last?.peerMessage)
         if !isUnreachable { left.ledger.lowestWireVersion = WireVersions.topicConfirmations - 1 }

@@ -30,6 +30,9 @@ package struct Peers {
     /// The other nodes that are alive and reachable, sorted.
     var reachable: [NodeID] { Set(runs.map(\.node)).filter { !unreachable.contains($0) }.sorted() }
 
+    /// The other nodes that are alive, whether or not they are reachable.
+    var living: Set<NodeID> { unreachable.nodes.union(runs.map(\.node)) }
+
     /// Whether a node is alive and reachable.
     package func reaches(_ node: NodeID) -> Bool { !unreachable.contains(node) && runs.contains { $0.node == node } }
 

@@ -17,7 +17,8 @@ import Model
 /// If a peer is too slow, the round times out and its writes succeed anyway. The exception is a write that *restricts
 /// access*: it creates a private topic, makes a topic private, or reduces the rights on a private topic. Such a write
 /// waits longer and then fails. Reporting success would be unsafe: the client might publish secrets while the slow peer
-/// still lets others read them.
+/// still lets others read them. Such a write also waits for unreachable peers, until they are declared dead. A client can
+/// make a peer unreachable for a while, just by keeping it busy.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.
@@ -53,7 +54,7 @@ struct TopicConfirmations {
         /// Whether this change to the topic may take rights away from someone. Always false if everybody can still read
         /// the topic afterwards.
         let removesRights: Bool
-        /// Whether a reachable peer failed to confirm this write before the timeout. Peers confirm several writes
+        /// Whether a live peer failed to confirm this write before the timeout. Peers confirm several writes
         /// together, in one round. The flag is set only if at least one of those writes restricts access to a topic.
         var isInDoubt = false
 
@@ -102,8 +103,10 @@ struct TopicConfirmations {
         }
     }
 
-    /// Whether no write is waiting for its confirmation.
-    var isEmpty: Bool { latest.isEmpty }
+    /// Whether a write must wait, either for peers or behind earlier writes.
+    func delays(_ write: Write, _ peers: Peers) -> Bool {
+        !latest.isEmpty || !peers.asked(restrictsAccess: write.restrictsAccess).isEmpty
+    }
 
     /// Queues a topic's creation, change or deletion. The peers are asked to confirm it in the next round of
     /// confirmations.
@@ -142,8 +145,9 @@ struct TopicConfirmations {
     /// - Returns: the changes that the round covered, if the round has now ended. Otherwise an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
         var current = round ?? askPeers(on: loop, peers, ledger, &turn)
+        let asked = peers.asked(restrictsAccess: current.restrictsAccess)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
-            peers.reaches(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
+            asked.contains(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
         }
         let isInDoubt = current.restrictsAccess && current.lacksConfirmation(among: peers)
         let deadline = current.start + (isInDoubt ? Self.restrictionTimeout : Self.timeout)
@@ -157,7 +161,7 @@ struct TopicConfirmations {
                 return write
             }
         }
-        for node in current.unconfirmed.filter({ $0.value == nil }).keys.sorted() {
+        for node in current.unconfirmed.filter({ $0.value == nil }).keys.sorted() where peers.reaches(node) {
             let probe = RegistryProbe(id: current.id, peer: node, position: current.position)
             turn.emit(.peerMessage(.registryProbe(probe), to: node, loop: 0))
         }
@@ -169,7 +173,7 @@ struct TopicConfirmations {
 
     /// Stops tracking a write after the wait for the peers' confirmations has ended. Returns a refusal in these cases:
     /// - Another client has overridden the write.
-    /// - The write restricts access, and a reachable peer has not confirmed it.
+    /// - The write restricts access, and a live peer has not confirmed it.
     ///
     /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
     mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
@@ -195,7 +199,7 @@ struct TopicConfirmations {
         let now = turn.now.monotonic
         lagging = lagging.filter { $0.value > now }
         let restrictsAccess = waiting.contains { $0.restrictsAccess }
-        let awaited = peers.reachable.filter {
+        let awaited = peers.asked(restrictsAccess: restrictsAccess).filter {
             lagging[$0] == nil || (restrictsAccess && !peers.unwritable.contains($0))
         }
         defer { waiting = [] }
@@ -205,6 +209,11 @@ struct TopicConfirmations {
             start: now, restrictsAccess: restrictsAccess,
             unconfirmed: Dictionary(uniqueKeysWithValues: awaited.map { ($0, nil) }))
     }
+}
+
+extension Peers {
+    /// The peers that must confirm a write.
+    fileprivate func asked(restrictsAccess: Bool) -> Set<NodeID> { restrictsAccess ? living : Set(reachable) }
 }
 
 extension PermissionMask {

@@ -377,7 +377,7 @@ package final class TopicHandler {
             let pending = TopicConfirmations.Write(
                 reply: reply(write.definition), topic: write, connection: connection, reference: reference,
                 removesRights: removesRights)
-            if context.topics.confirmations.isEmpty, context.peers.reachable.isEmpty {
+            if !context.topics.confirmations.delays(pending, context.peers) {
                 acknowledge(pending, &turn)
             } else {
                 // This loop has not applied the write yet, so `topics` still holds the previous definition.
