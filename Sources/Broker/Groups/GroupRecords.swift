@@ -39,7 +39,7 @@ package struct GroupRecords {
     package var count: Int { known.count }
 
     /// All groups, sorted.
-    var keys: [GroupKey] { known.keys.sorted() }
+    var keys: [GroupKey] { known.keys.sortedByTopic() }
 
     package subscript(key: GroupKey) -> GroupRecord? { known[key]?.record }
 
@@ -179,7 +179,7 @@ package struct GroupRecords {
     ) -> [GroupKey] {
         guard isRenewalDue else { return [] }
         isRenewalDue = false
-        return keys.sorted().filter { key in
+        return keys.sortedByTopic().filter { key in
             guard let group = known[key] else { return false }
             let hasMembers = members[key] != nil
             if hasMembers { known[key]!.lastUsed = now.monotonic }

@@ -364,7 +364,7 @@ package struct RequestRouter {
         for number in client.asked.sorted() {
             if let request = remove(number, &sessions, &turn) { withdraw(number, request, &turn) }
         }
-        for name in client.registrations.keys.sorted() {
+        for name in client.registrations.keys.sorted(byTopic: { $0 }) {
             unregisterResponder(name, sessions[sessionIndex].participant, &turn)
         }
     }

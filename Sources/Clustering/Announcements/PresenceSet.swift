@@ -33,9 +33,10 @@ struct PresenceSet: Equatable {
 
     /// All entries, sorted by key.
     var sorted: [(key: PresenceKey, entry: PresenceEntry)] {
-        scopes.flatMap { scope, entries in
+        let all: [(key: PresenceKey, entry: PresenceEntry)] = scopes.flatMap { scope, entries in
             entries.map { (PresenceKey(scope.kind, in: scope.topic, connection: $0.key), $0.value) }
-        }.sorted { $0.key < $1.key }
+        }
+        return all.sorted(byTopic: { $0.key.scope.topic }, then: { $0.key.precedesInTopic($1.key) })
     }
 
     /// Returns the changes that remove the members and typing users of a topic.
@@ -166,6 +167,8 @@ struct PeerPresence {
     /// back because they arrived before a topic change that they depend on.
     func heldChanges(concerning name: TopicName) -> [PresenceChange] {
         let changes = Set([name, name.governingTopic]).flatMap { held[$0] ?? [:] }
-        return changes.sorted { $0.key < $1.key }.map { .set($0.key, $0.value) }
+        return changes.sorted(byTopic: { $0.key.scope.topic }, then: { $0.key.precedesInTopic($1.key) }).map {
+            .set($0.key, $0.value)
+        }
     }
 }

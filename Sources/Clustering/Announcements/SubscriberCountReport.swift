@@ -14,7 +14,7 @@ package struct SubscriberCountReport: Sendable {
     /// Each 128 KiB of subscriber counts adds one second to the time between reports.
     private static let bytesPerSecond = 128 * 1_024
 
-    private typealias Entry = (key: TopicName, value: UInt64)
+    private typealias Entry = (key: TopicName, value: UInt64, position: TopicName.Position)
 
     /// The number of subscribers of each reported topic.
     package let counts: [TopicName: UInt64]
@@ -36,7 +36,8 @@ package struct SubscriberCountReport: Sendable {
         // the most subscribers, and repeat.
         var candidates: [Entry] = []
         var cutoff: Entry?
-        for entry in all {
+        for (name, count) in all {
+            let entry: Entry = (name, count, TopicName.Position(name))
             if let cutoff, precedes(cutoff, entry) { continue }
             candidates.append(entry)
             guard candidates.count == 2 * maximumTopics else { continue }
@@ -57,6 +58,6 @@ package struct SubscriberCountReport: Sendable {
 
     /// Larger counts come first. Equal counts are ordered by name, so that each report selects the same topics.
     private static func precedes(_ left: Entry, _ right: Entry) -> Bool {
-        left.value == right.value ? left.key < right.key : left.value > right.value
+        left.value == right.value ? left.position.precedes(right.position) : left.value > right.value
     }
 }

@@ -79,7 +79,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     package func hash(into hasher: inout Hasher) { hasher.combine(normalForm.hash) }
 
-    /// Orders names by the UTF-8 bytes of their normal form.
+    /// Orders names by the UTF-8 bytes of their normal form. To sort many names, use `sorted(byTopic:then:)`.
     package static func < (left: TopicName, right: TopicName) -> Bool {
         guard left.normalForm.isComposed, right.normalForm.isComposed else { return left.text.precedes(right.text) }
         return left.text.bytesPrecede(right.text)
@@ -117,6 +117,25 @@ extension TopicName {
     /// Whether this name sorts before a position.
     package func precedes(_ position: Position) -> Bool {
         normalForm.isComposed ? text.bytesPrecede(position.composed) : Position(self).precedes(position)
+    }
+}
+
+extension Sequence {
+    /// Sorts by topic name, and normalizes each name at most once. A sort with `<` gives the same order, but takes
+    /// seconds for thousands of names that are not normalized.
+    ///
+    /// `breakTie` tells whether the first of two elements with equal names sorts before the second.
+    package func sorted(
+        byTopic topic: (Element) -> TopicName, then breakTie: (Element, Element) -> Bool = { _, _ in false }
+    ) -> [Element] {
+        let elements = Array(self)
+        guard elements.count > 1 else { return elements }
+        let names: [String] = elements.map { TopicName.Position(topic($0)).composed }
+        let order: [Int] = elements.indices.sorted { (left: Int, right: Int) -> Bool in
+            if names[left].hasSameBytes(as: names[right]) { return breakTie(elements[left], elements[right]) }
+            return names[left].bytesPrecede(names[right])
+        }
+        return order.map { elements[$0] }
     }
 }
 

@@ -41,7 +41,7 @@ package struct InterestUpdates {
             let names: [TopicName] = added.compactMap(\.exact)
             if names.count == added.count {
                 filters = nil
-                found = names.sorted().filter { !interest.wants($0) }
+                found = names.sorted(byTopic: { $0 }).filter { !interest.wants($0) }
             } else {
                 filters = FilterTree<Void>(added)
             }

@@ -84,12 +84,12 @@ struct CentrifugoSubscriptions {
     /// The field `subs` of the reply to `connect`; nil if there are no subscriptions.
     func results(at now: WallTime) -> CentrifugoField.Value? {
         guard !subscriptions.isEmpty else { return nil }
-        return .map(subscriptions.sorted { $0.key < $1.key }.map { ($0.value.channel.name, $0.value.result(at: now)) })
+        return .map(subscriptions.sorted(byTopic: { $0.key }).map { ($0.value.channel.name, $0.value.result(at: now)) })
     }
 
     /// Starts live delivery for all subscriptions. Call it after sending the reply to `connect`.
     mutating func startAll(_ outbox: inout CentrifugoOutbox) {
-        for topic in subscriptions.keys.sorted() { subscriptions[topic]?.start(&outbox) }
+        for topic in subscriptions.keys.sorted(byTopic: { $0 }) { subscriptions[topic]?.start(&outbox) }
     }
 
     mutating func renew(_ topic: TopicName, with grant: CentrifugoGrant) { subscriptions[topic]?.grant = grant }

@@ -96,6 +96,6 @@ struct PusherChannelChanges {
         }
         guard countsDue <= now else { return changes }
         defer { (delayedCounts, countsDue) = ([:], now + Occupancy.countDelay) }
-        return changes + delayedCounts.sorted { $0.key < $1.key }.map(\.value)
+        return changes + delayedCounts.sorted(byTopic: { $0.key }).map(\.value)
     }
 }
