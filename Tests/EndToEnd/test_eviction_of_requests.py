@@ -3,15 +3,17 @@
 import contextlib
 import http.client
 import json
+import os
 import socket
 import struct
 
 import pytest
 
 from bystanders import MEBIBYTE, memory
-from cluster import LIMIT, Cluster
+from cluster import LIMIT, Cluster, eventually
 from crowd import connection
 from live import Live
+from test_socket_memory import queues
 from tokens import auth_flags, token
 
 EVE, ROOT = token("eve", ["admin"]), token("root", ["admin"])
@@ -78,3 +80,26 @@ def test_an_idle_connection_keeps_no_memory_for_the_chunks_of_its_last_request()
             wire.sendall(request)
             assert wire.recv(4_096).startswith(b"HTTP/1.1 404")
         assert memory(cluster[0], "RssAnon") - before < 150 * 250_000
+
+
+def test_requests_that_wait_for_a_thread_cannot_fill_the_memory():
+    """Each request expands to 4 MB. The thread pool starts all of them before it finishes any."""
+    fields = "".join(f'p{number}: publish(topic: "none", message: [{"$v " * 30}]) {{ id }} ' for number in range(4))
+    body = json.dumps({"query": f"mutation ($v: JSON!) {{ {fields} }}", "variables": {"v": "x" * 34_000}})
+    head = "POST /graphql HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
+    request = f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode()
+    with Cluster(1, "--limits-memory-bytes", str(64 * MEBIBYTE)) as cluster, contextlib.ExitStack() as stack:
+        node = cluster[0]
+        wires = [stack.enter_context(connection(node)) for _ in range(200)]
+        for wire in wires:
+            wire.sendall(request[:-1])
+        eventually("the node has read the requests", lambda: not any(unread for _, unread in queues(node.front)))
+        node.pause()
+        for wire in wires:
+            wire.sendall(request[-1:])
+        node.resume()
+        for wire in wires:
+            with contextlib.suppress(ConnectionError):
+                wire.recv(4_096)
+        # The peak includes the program's code, and one request for each thread of the pool.
+        assert memory(node, "VmHWM") < (160 + 8 * os.cpu_count()) * MEBIBYTE

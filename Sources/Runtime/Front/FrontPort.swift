@@ -24,9 +24,11 @@ package final class FrontPort: MailboxReader {
     /// Tracks the total size of the presence events that are queued for this loop, except for typing events.
     let presence: PresenceBacklog
     let fence = DeliveryFence()
+    private let memoryLimit: Int?
 
-    private init(index: Int, eventLoop: any EventLoop, queueBytes: Int) {
+    private init(index: Int, eventLoop: any EventLoop, queueBytes: Int, memoryLimit: Int?) {
         self.index = index
+        self.memoryLimit = memoryLimit
         self.eventLoop = eventLoop
         loop = NIOLoopBoundBox(nil, eventLoop: eventLoop)
         payloads = PayloadBudget(limit: queueBytes)
@@ -41,7 +43,8 @@ package final class FrontPort: MailboxReader {
         logger: Logger
     ) throws -> FrontPort {
         let poller = try SocketPoller(on: eventLoop)
-        let port = FrontPort(index: index, eventLoop: eventLoop, queueBytes: settings.queueBytes)
+        let port = FrontPort(
+            index: index, eventLoop: eventLoop, queueBytes: settings.queueBytes, memoryLimit: settings.memoryLimit)
         let start = services.register(port, loop: index)
         port.fence.follow(start.lastSequence)
         let loop = FrontLoop(
@@ -174,16 +177,20 @@ package final class FrontPort: MailboxReader {
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil,
         holding earlierBytes: Int = 0, requestBytes: Int = 0, isClientGone: (@Sendable () -> Bool)? = nil
     ) async -> [Reply] {
-        await withCheckedContinuation { continuation in
+        let memory = HandlerGuard(limit: address == nil ? nil : memoryLimit)
+        guard memory.allows(requestBytes + earlierBytes) else { return commands.map { _ in HandlerGuard.refusal } }
+        let replies: [Reply] = await withCheckedContinuation { continuation in
             eventLoop.execute { [loop] in
                 guard let loop = loop.value else {
                     return continuation.resume(returning: commands.map { _ in .refused(.draining) })
                 }
                 loop.perform(
                     commands, as: principal, from: address, holding: earlierBytes, requestBytes: requestBytes,
-                    isClientGone: isClientGone, answer: { continuation.resume(returning: $0) })
+                    isClientGone: isClientGone, answer: { continuation.resume(returning: memory.limiting($0)) })
             }
         }
+        // Check again, because the caller is about to encode the replies, which can make them several times larger.
+        return memory.limiting(replies)
     }
 
     /// Runs one command.

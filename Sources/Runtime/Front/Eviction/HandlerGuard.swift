@@ -1,0 +1,31 @@
+import Broker
+
+/// Keeps the handlers of HTTP requests from filling the node's memory. Any thread can use it.
+///
+/// A handler is a task on Swift's thread pool. While it waits for a thread, no event loop knows about its memory, and
+/// closing its connection frees nothing. So in a shortage, a handler must not start to wait with a lot of data.
+struct HandlerGuard: Sendable {
+    static var refusal: Reply { .refused(.unavailable("the node is short of memory: try again, or ask for less data")) }
+    /// A handler may always hold less than this many bytes.
+    private static let smallBytes = 16 << 10
+
+    /// The memory limit of the process in bytes; nil if there is none.
+    let limit: Int?
+
+    /// Whether a handler may hold this many bytes.
+    func allows(_ byteCount: Int) -> Bool {
+        guard let limit, byteCount >= Self.smallBytes else { return true }
+        let emergency = MemoryEmergency(limit: limit)
+        let level = byteCount >= EvictionOrder.largeBytes ? emergency.threshold : emergency.criticalLevel
+        let (resident, sockets) = (Int(clamping: ProcessUsage.memory), SocketMemory.lastTotal)
+        guard resident + sockets > level else { return true }
+        // Part of the resident memory may be free. Finding that out is slow, so it comes last.
+        return resident + sockets <= emergency.ceiling && ProcessHeap.activeBytes() <= level - sockets
+    }
+
+    /// Replaces the results of reads with refusals, unless a handler may hold them. Replies to writes stay.
+    func limiting(_ replies: [Reply]) -> [Reply] {
+        guard !allows(replies.reduce(0) { $0 + $1.resultBytes }) else { return replies }
+        return replies.map { $0.resultBytes > 0 ? Self.refusal : $0 }
+    }
+}
