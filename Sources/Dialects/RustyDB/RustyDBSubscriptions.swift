@@ -14,6 +14,8 @@ struct RustyDBSubscriptions {
         /// `topics` in sorted order. If the subscription has no id, the client unsubscribes by listing the topics, and
         /// this array identifies the subscription.
         let sortedTopics: [TopicFilter]
+        /// The approximate memory of the filters. They stay here even after their topics are deleted.
+        let topicBytes: Int
         /// The number of topics for which the subscription is still pending.
         var waiting: Int
         /// The start cursor for each topic. A topic appears once, even if several filters match it.
@@ -34,8 +36,8 @@ struct RustyDBSubscriptions {
         }
     }
 
-    /// The approximate memory of the start cursors of unconfirmed subscriptions, in bytes.
-    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.cursors.count * 256 } }
+    /// The approximate memory of the subscriptions, in bytes.
+    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.topicBytes + $1.cursors.count * 256 } }
 
     subscript(branch: BranchID) -> Subscription? { subscriptions[branch] }
 
@@ -49,7 +51,8 @@ struct RustyDBSubscriptions {
         let branch = lastBranch.next { subscriptions[$0] != nil }
         lastBranch = branch
         subscriptions[branch] = Subscription(
-            id: id, topics: topics, sortedTopics: id == nil ? topics.sorted() : [], waiting: topics.count)
+            id: id, topics: topics, sortedTopics: id == nil ? topics.sorted() : [],
+            topicBytes: topics.reduce(0) { $0 + 128 + $1.memorySize }, waiting: topics.count)
         return branch
     }
 
