@@ -17,8 +17,8 @@ import Model
 /// If a peer is too slow, the round times out and its writes succeed anyway. The exception is a write that *restricts
 /// access*: it creates a private topic, makes a topic private, or reduces the rights on a private topic. Such a write
 /// waits longer and then fails. Reporting success would be unsafe: the client might publish secrets while the slow peer
-/// still lets others read them. Such a write also waits for unreachable peers, until they are declared dead. A client can
-/// make a peer unreachable for a while, just by keeping it busy.
+/// still lets others read them. Such a write also waits for unreachable peers, until they are declared dead. A client
+/// can make a peer unreachable for a while, just by keeping it busy.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.

@@ -27,8 +27,8 @@ enum SocketMemory {
     /// A range that contains the descriptors of all clients' sockets.
     static var descriptors: ClosedRange<CInt> { 0...highestDescriptor.load(ordering: .relaxed) }
 
-    /// How many bytes all sockets may use before they take the node above ``MemoryEmergency/threshold``. They may always
-    /// use a little, or else a node that is full of topics could send nothing.
+    /// How many bytes all sockets may use before they take the node above ``MemoryEmergency/threshold``. They may
+    /// always use a little, or else a node that is full of topics could send nothing.
     ///
     /// - Parameter limit: the memory limit of the process in bytes.
     static func room(within limit: Int) -> Int {
