@@ -129,6 +129,9 @@ enum QueryFunctions {
         }
     }
 
+    /// How many different characters `trim` can remove. Each takes about 100 bytes that no memory limit counts.
+    private static let trimLimit = 1_000
+
     private static func trim(_ context: OpaquePointer?, _ arguments: Arguments, atStart: Bool, atEnd: Bool) {
         guard let whole = text(arguments[0]), let set = text(arguments[1]) else { return }
         var characters: [UnsafeBufferPointer<UInt8>.SubSequence] = []
@@ -138,6 +141,9 @@ enum QueryFunctions {
             var end = start + 1
             if set[start] >= 0xC0 { while end < set.count, isContinuation(set[end]) { end += 1 } }
             if seen.insert(Array(set[start..<end])).inserted { characters.append(set[start..<end]) }
+            guard characters.count <= trimLimit else {
+                return sqlite3_result_error(context, "trim can remove at most \(trimLimit) different characters", -1)
+            }
             start = end
         }
         var rest = whole[...]
