@@ -317,6 +317,13 @@ def test_replaced_functions_return_the_same_results_as_those_of_sqlite(guarded):
             assert ask(guarded, sql, values)[1] == [list(plain.execute(sql, values).fetchone())], (sql, values)
 
 
+def test_trim_removes_at_most_1000_different_characters(guarded):
+    characters = "".join(map(chr, range(0x4E00, 0x4E00 + 1_000)))
+    assert ask(guarded, f"SELECT trim('{characters}a', '{characters * 2}')")[1] == [["a"]]
+    status, answer = guarded.call("POST", "/api/v1/query", {"sql": f"SELECT trim('a', '{characters}b')"})
+    assert status == 400 and "at most 1000 different characters" in json.dumps(answer)
+
+
 def test_json_functions_can_be_used_as_tables(guarded):
     sql = "SELECT e.value FROM payments p, json_each('[1,2]') e WHERE p.id = 1"
     assert ask(guarded, sql)[1] == [[1], [2]]
