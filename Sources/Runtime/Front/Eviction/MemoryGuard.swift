@@ -120,7 +120,7 @@ private struct MemoryWatch {
 
     /// Watches the memory until the guard is stopped.
     mutating func run() {
-        let sockets = SocketEviction(limit: limit, logger: logger)
+        let sockets = SocketEviction(limit: limit, logger: logger) { [loops] count in loops.countEvictions(count) }
         while !loops.isStopped {
             let resident = gauge.resident()
             let interval = (limit - resident) / Self.growthRate

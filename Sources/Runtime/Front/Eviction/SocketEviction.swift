@@ -17,11 +17,17 @@ final class SocketEviction {
 
     private let limit: Int
     private let logger: Logger
+    private let countResets: (Int) -> Void
     private var nextRun = MonotonicTime.zero
     private var nextWarning = MonotonicTime.zero
 
-    /// - Parameter limit: the memory limit of the process in bytes.
-    init(limit: Int, logger: Logger) { (self.limit, self.logger) = (limit, logger) }
+    /// - Parameters:
+    ///   - limit: the memory limit of the process in bytes.
+    ///   - countResets: adds a number of reset connections to the node's metrics.
+    init(limit: Int, logger: Logger, countResets: @escaping (Int) -> Void) {
+        (self.limit, self.logger) = (limit, logger)
+        self.countResets = countResets
+    }
 
     /// Resets sockets if their buffers exceed ``SocketMemory/room(within:)``.
     func run() {
@@ -38,7 +44,7 @@ final class SocketEviction {
         }
     }
 
-    /// Returns how many sockets it has chosen.
+    /// Returns how many sockets it has reset.
     private func resetSockets(toFit room: Int) -> Int {
         let ports = Self.clientPorts.withLock { $0 }
         let sockets = SocketMemory.descriptors.compactMap { descriptor in
@@ -46,17 +52,20 @@ final class SocketEviction {
         }
         let chosen = EvictionOrder.choose(
             among: sockets.map(\.memory), freeing: SocketMemory.lastTotal - room + limit / 8, reserve: limit / 32)
+        var count = 0
         for index in chosen {
             // The descriptor's owner may have closed it meanwhile. A duplicate cannot change after the check.
             let duplicate = fcntl(sockets[index].descriptor, F_DUPFD_CLOEXEC, 0)
             guard duplicate >= 0 else { continue }
             if let now = memory(of: duplicate, at: ports), now.address == sockets[index].memory.address {
                 SocketMemory.reset(duplicate)
+                count += 1
             }
             close(duplicate)
         }
         _ = SocketMemory.measureTotal()
-        return chosen.count
+        if count > 0 { countResets(count) }
+        return count
     }
 
     /// Returns nil unless the descriptor is a client's socket whose buffers are worth freeing.
