@@ -33,14 +33,15 @@ def fill_topics(wire, prefix, settings, **attributes):
         topic = f"{prefix}-{number}"
         wire.say("create-topic", id="create", topicName=topic, **settings)
         wire.answer("create")
-        publish(wire, topic, MESSAGES, **attributes)
+        publish(wire, topic, **attributes)
 
 
-def publish(wire, topic, count, **attributes):
-    """Publishes `count` messages, and waits until the node has accepted the last one."""
+def publish(wire, topic, **attributes):
+    """Publishes `MESSAGES` messages, and waits until they are on disk. Without the wait, the size of the node's queues
+    would depend on the speed of the disk."""
     request = {"method": "publish", "attributes": {"topicName": topic, "message": 1, **attributes}}
-    wire.socket.sendall(masked(0x81, json.dumps(request).encode()) * (count - 1))
-    wire.say("publish", id="last", **request["attributes"])
+    wire.socket.sendall(masked(0x81, json.dumps(request).encode()) * (MESSAGES - 1))
+    wire.say("publish", id="last", ack="stored", **request["attributes"])
     wire.answer("last")
 
 
@@ -50,6 +51,7 @@ def test_a_table_frees_the_memory_of_overwritten_rows(counted):
     before = allocated()
     fill_topics(wire, "table", {"kind": "table"}, key="row")
     # A row takes more memory than a plain message. So refill the caches with what they held at the first measurement.
-    publish(wire, "fills-the-caches-0", CACHED)
+    for _ in range(CACHED // MESSAGES):
+        publish(wire, "fills-the-caches-0")
     # The node drops old versions of rows every 10 seconds.
     eventually("the memory is free again", lambda: allocated() - before < 2 * MEBIBYTE, limit=40)
