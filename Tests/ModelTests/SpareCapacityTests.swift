@@ -42,4 +42,12 @@ struct SpareCapacityTests {
         }
         #expect(array.capacity >= 16)
     }
+
+    @Test("shrinks when most elements are removed at once")
+    func batch() {
+        var (array, peak) = (Array(0..<1_000), PeakCount())
+        peak.removeFirst(998, from: &array, keeping: 16)
+        #expect(array == [998, 999])
+        #expect(array.capacity < 16)
+    }
 }

@@ -36,7 +36,7 @@ package struct PeakCount: Sendable {
 
     package init() {}
 
-    /// Shrinks the collection once three quarters of its elements are gone. Call this after each removal.
+    /// Shrinks the collection once three quarters of its elements are gone. Call this after removing one element.
     ///
     /// - Parameter smallCount: a collection that never held more elements than this keeps its capacity.
     @inlinable package mutating func shrinkIfSparse<Elements: RangeReplaceableCollection>(
@@ -47,5 +47,14 @@ package struct PeakCount: Sendable {
         guard peak > smallCount, count <= peak / 4 else { return }
         peak = count
         elements = Elements(elements.map { $0 })
+    }
+
+    /// Removes the first `count` elements, and then shrinks the collection like ``shrinkIfSparse(_:keeping:)``.
+    @inlinable package mutating func removeFirst(
+        _ count: Int, from elements: inout some RangeReplaceableCollection, keeping smallCount: Int
+    ) {
+        peak = max(peak, elements.count)
+        elements.removeFirst(count)
+        shrinkIfSparse(&elements, keeping: smallCount)
     }
 }

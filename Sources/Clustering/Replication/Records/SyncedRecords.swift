@@ -3,12 +3,16 @@ import Model
 
 /// Tracks which records this node has synced to disk, and which are still pending.
 package struct SyncedRecords {
+    /// If more records than this have waited for a slow sync, the queue frees its memory afterwards.
+    private static let keptCapacity = 4_096
+
     /// How far each journal has been synced to disk. A journal holds the records that one process wrote for one group
     /// of topics.
     package private(set) var vector: VersionVector
     /// The last synced local sequence number.
     package private(set) var through: UInt64
     private var unsynced = Deque<Entry>()
+    private var peak = PeakCount()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
     /// Ranges of records that no longer exist, and so will never arrive. `vector` advances past such a range once the
@@ -81,7 +85,7 @@ package struct SyncedRecords {
             if index + 1 < count, unsynced[index + 1].follows(entry) { continue }
             vector.advance(entry.origin, entry.slot, to: entry.position)
         }
-        unsynced.removeFirst(count)
+        peak.removeFirst(count, from: &unsynced, keeping: Self.keptCapacity)
         let passed = absent.prefix { $0.sequence <= sequence }
         for entry in passed { vector.advance(entry.run.origin, entry.run.slot, to: entry.run.to) }
         absent.removeFirst(passed.count)

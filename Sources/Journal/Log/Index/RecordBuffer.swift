@@ -46,8 +46,7 @@ struct RecordBuffer: Sendable {
         }
         guard excess > 0 else { return nil }
         let last = storage[excess - 1].sequence
-        storage.removeFirst(excess)
-        peak.shrinkIfSparse(&storage, keeping: 4)
+        peak.removeFirst(excess, from: &storage, keeping: 4)
         return last
     }
 
