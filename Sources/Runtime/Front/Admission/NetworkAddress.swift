@@ -1,3 +1,4 @@
+import CEpoll
 import Glibc
 import NIOCore
 
@@ -47,6 +48,13 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
         case AF_INET6: self.init(withUnsafeBytes(of: address) { $0.load(as: sockaddr_in6.self).sin6_addr })
         default: return nil
         }
+    }
+
+    /// The address at the other end of a socket; nil if the socket is not connected.
+    init?(peerOf descriptor: CInt) {
+        var peer = sockaddr_storage()
+        guard roost_peer_address(descriptor, &peer) == 0 else { return nil }
+        self.init(peer)
     }
 
     private init(high: UInt64, low: UInt64) {

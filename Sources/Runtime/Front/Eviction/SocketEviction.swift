@@ -71,10 +71,9 @@ final class SocketEviction {
     /// Returns nil unless the descriptor is a client's socket whose buffers are worth freeing.
     private func memory(of descriptor: CInt, at ports: Set<UInt16>) -> ConnectionMemory? {
         let bytes = SocketMemory.bytes(of: descriptor)
-        var peer = sockaddr_storage()
         guard bytes >= SocketMemory.smallBytes, ports.contains(roost_local_port(descriptor)),
-            roost_peer_address(descriptor, &peer) == 0
+            let peer = NetworkAddress(peerOf: descriptor)
         else { return nil }
-        return ConnectionMemory(user: "", address: NetworkAddress(peer)?.subscriber, bytes: bytes)
+        return ConnectionMemory(user: "", address: peer.subscriber, bytes: bytes)
     }
 }

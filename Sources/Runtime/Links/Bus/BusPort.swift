@@ -175,7 +175,7 @@ final class BusPort {
             Glibc.close(descriptor)
             return
         }
-        let source = GossipAddress(peerOf: descriptor).flatMap { NetworkAddress($0.hostPort.host)?.subscriber }
+        let source = NetworkAddress(peerOf: descriptor)?.subscriber
         connections.append(
             BusConnection(descriptor: descriptor, source: source, limit: settings.receiveLimit, at: now))
         descriptors.append(pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0))

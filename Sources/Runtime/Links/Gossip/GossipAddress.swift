@@ -14,18 +14,6 @@ struct GossipAddress: Hashable, Sendable {
         bytes = Array(storage.prefix(length))
     }
 
-    /// The remote address of a connected socket; nil if the connection has ended.
-    init?(peerOf descriptor: Int32) {
-        var storage = sockaddr_storage()
-        var length = socklen_t(MemoryLayout<sockaddr_storage>.size)
-        let bytes: [UInt8]? = withUnsafeMutableBytes(of: &storage) { raw in
-            let status = raw.withMemoryRebound(to: sockaddr.self) { getpeername(descriptor, $0.baseAddress, &length) }
-            return status == 0 ? Array(raw.prefix(Int(length))) : nil
-        }
-        guard let bytes else { return nil }
-        self.bytes = bytes
-    }
-
     /// Maximum number of addresses that are used from the DNS result for one host name.
     static let maximumPerName = 256
 
