@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bystanders import MEBIBYTE
+from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import address, closed, parsed, raise_own_limit, raw
 from live import LIMIT
@@ -123,6 +123,22 @@ def test_the_node_frees_unread_input_while_its_event_loops_are_blocked(small):
                 wire.sendall(bytes(60_000))
         eventually("the input fits", lambda: sum(unread for _, unread in queues(small.front)) < MEMORY, LIMIT)
     assert small.call("GET", "/healthz")[0] == 200
+
+
+def test_the_node_resets_a_flood_of_input_as_soon_as_it_is_above_its_limit():
+    limit, size = 128 * MEBIBYTE, 60_000
+    raise_own_limit()
+    with Cluster(1, "--limits-memory-bytes", str(limit)) as cluster, contextlib.ExitStack() as stack:
+        node = cluster[0]
+        wires = [stack.enter_context(raw(node)[0]) for _ in range(2_400)]
+        for loop in loop_threads(node):
+            stack.enter_context(frozen(loop))
+        # Stay below 112.5% of the limit, where the node resets sockets in any case.
+        count = (limit * 107 // 100 - memory(node, "RssAnon")) // size
+        for wire in wires[:count]:
+            with contextlib.suppress(ConnectionError):
+                wire.sendall(bytes(size))
+        eventually("the node has reset sockets", lambda: "it resets their connections" in node.log.read_text(), LIMIT)
 
 
 def test_a_small_node_gives_each_socket_a_small_buffer(small):

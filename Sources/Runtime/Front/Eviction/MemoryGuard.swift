@@ -130,6 +130,8 @@ private struct MemoryWatch {
                 emergency = MemoryEmergency(limit: limit)
                 endShortage()
             } else {
+                // Sockets come first, because they can fill up while `reduceMemory()` trims and measures the heap.
+                if gauge.includesSockets { sockets.run() }
                 let start = LinkClock.now()
                 // If no connection can be closed, memory use may stay high, and the expensive `reduceMemory()` runs
                 // again and again. Sleep at least ten times as long as the call took, to limit its CPU use.

@@ -29,9 +29,11 @@ final class SocketEviction {
         self.countResets = countResets
     }
 
-    /// Resets sockets if their buffers exceed ``SocketMemory/room(within:)``.
+    /// Resets sockets if their buffers exceed ``SocketMemory/room(within:)``. During a flood of input, starts as soon
+    /// as they take the node above its limit.
     func run() {
-        let (start, room) = (LinkClock.now(), SocketMemory.room(within: limit))
+        let start = LinkClock.now()
+        let room = SocketMemory.room(within: limit, isFlooded: isFlooded)
         guard start >= nextRun, SocketMemory.exceeds(room) else { return }
         if resetSockets(toFit: room) == 0 {
             // The search may keep failing, for example if the buffers belong to peers. Limit its CPU use.
@@ -39,10 +41,13 @@ final class SocketEviction {
         } else if start >= nextWarning {
             nextWarning = start + Self.warningInterval
             logger.warning(
-                "socket buffers take the node far above limits.memory-bytes: it resets their connections",
+                "socket buffers take the node above limits.memory-bytes: it resets their connections",
                 metadata: ["limit": "\(limit)"])
         }
     }
+
+    /// Whether unread input takes more than a third of the memory.
+    private var isFlooded: Bool { SocketMemory.lastInput > limit / 3 }
 
     /// Returns how many sockets it has reset.
     private func resetSockets(toFit room: Int) -> Int {
@@ -50,8 +55,10 @@ final class SocketEviction {
         let sockets = SocketMemory.descriptors.compactMap { descriptor in
             memory(of: descriptor, at: ports).map { (descriptor: descriptor, memory: $0) }
         }
+        // Finding the sockets takes longer than resetting them. So free enough to last until the next search ends.
+        let margin = isFlooded ? SocketMemory.lastInput / 2 : limit / 8
         let chosen = EvictionOrder.choose(
-            among: sockets.map(\.memory), freeing: SocketMemory.lastTotal - room + limit / 8, reserve: limit / 32)
+            among: sockets.map(\.memory), freeing: SocketMemory.lastTotal - room + margin, reserve: limit / 32)
         var count = 0
         for index in chosen {
             // The descriptor's owner may have closed it meanwhile. A duplicate cannot change after the check.

@@ -17,6 +17,7 @@ enum SocketMemory {
 
     private static let highestDescriptor = Atomic<CInt>(0)
     private static let total = Atomic(0)
+    private static let input = Atomic(0)
     /// The value of `machineBytes` when `total` was measured.
     private static let earlierMachineBytes = Atomic(0)
     private static let nextMeasurement = Mutex(MonotonicTime.zero)
@@ -30,9 +31,12 @@ enum SocketMemory {
     /// How many bytes all sockets may use before they take the node above ``MemoryEmergency/threshold``. They may
     /// always use a little, or else a node that is full of topics could send nothing.
     ///
-    /// - Parameter limit: the memory limit of the process in bytes.
-    static func room(within limit: Int) -> Int {
-        max(MemoryEmergency(limit: limit).threshold - Int(clamping: ProcessUsage.memory), limit / 16)
+    /// - Parameters:
+    ///   - limit: the memory limit of the process in bytes.
+    ///   - isFlooded: if true, the room ends at `limit` instead, which leaves more time to react.
+    static func room(within limit: Int, isFlooded: Bool = false) -> Int {
+        let level = isFlooded ? limit : MemoryEmergency(limit: limit).threshold
+        return max(level - Int(clamping: ProcessUsage.memory), limit / 16)
     }
 
     /// The memory of one socket's buffers, in bytes; 0 if the descriptor is not a socket.
@@ -55,6 +59,9 @@ enum SocketMemory {
 
     /// The result of the last measurement, in bytes.
     static var lastTotal: Int { total.load(ordering: .relaxed) }
+
+    /// The part of ``lastTotal`` that is unread input, in bytes.
+    static var lastInput: Int { input.load(ordering: .relaxed) }
 
     /// Like ``measureTotal()``, but reuses a recent result unless the machine's sockets have grown since.
     static func recentTotal() -> Int {
@@ -85,11 +92,16 @@ enum SocketMemory {
     /// Other threads may close and reuse descriptors meanwhile. That is harmless, because the call changes nothing.
     static func measureTotal() -> Int {
         let start = LinkClock.now()
-        var sum = 0
+        var (sum, unread) = (0, 0)
         let ofMachine = machineBytes
         if ofMachine ?? .max >= negligibleBytes {
-            for descriptor in descriptors { sum += bytes(of: descriptor) }
+            for descriptor in descriptors {
+                let buffers = roost_socket_buffers_of(descriptor)
+                sum += Int(buffers.input) + Int(buffers.output)
+                unread += Int(buffers.input)
+            }
         }
+        input.store(unread, ordering: .relaxed)
         total.store(sum, ordering: .relaxed)
         earlierMachineBytes.store(ofMachine ?? 0, ordering: .relaxed)
         // A busy machine can interrupt this thread, which makes the measurement look slower than it is.
