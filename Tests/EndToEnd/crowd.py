@@ -1,6 +1,7 @@
 """Raw sockets for handshakes and frames that no library would send, one at a time or thousands at once."""
 
 import base64
+import http.client
 import os
 import resource
 import select
@@ -8,7 +9,11 @@ import socket
 import struct
 import time
 
+from cluster import eventually
 from live import LIMIT
+
+# The errors of an HTTP request whose connection the node has closed.
+DISCONNECTED = (OSError, http.client.HTTPException)
 
 
 def address(node):
@@ -193,6 +198,24 @@ class Crowd:
 def closed(node, reason):
     """The number of connections that the node closed for this reason."""
     return node.metric("roost_connections_closed_total", reason=reason)
+
+
+def despite_eviction(node, request):
+    """Returns the result of `request`. Repeats it if the node closes its connection, as it may in a memory shortage."""
+
+    def attempt():
+        assert node.process.poll() is None, node.tail()
+        try:
+            return [request()]
+        except DISCONNECTED:
+            return None
+
+    return eventually("the node answers", attempt)[0]
+
+
+def evicted(node):
+    """The number of connections that the node closed to free memory."""
+    return despite_eviction(node, lambda: closed(node, "memory"))
 
 
 def refused(node, reason):

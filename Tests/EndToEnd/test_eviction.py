@@ -10,7 +10,7 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import closed, frame, narrow_connection, raw
+from crowd import evicted, frame, narrow_connection, raw
 from test_floods import dial
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -46,9 +46,9 @@ def assert_survives(node, attack):
             stack.enter_context(client)
             with contextlib.suppress(OSError):  # the node may close this connection already
                 client.sendall(data)
-            if closed(node, "memory") >= 20:
+            if evicted(node) >= 20:
                 break
-        eventually("the node has closed connections", lambda: closed(node, "memory") >= 20)
+        eventually("the node has closed connections", lambda: evicted(node) >= 20)
         # Resident memory includes the program's code, and free parts of the heap.
         eventually("the node has freed their memory", lambda: memory(node, "VmRSS") < MEMORY + 64 * MEBIBYTE)
         # The event loops can close connections before the memory guard does.
@@ -142,7 +142,7 @@ def test_the_copies_of_one_message_do_not_exceed_the_limit_by_much(monkeypatch, 
     with crowded_node(tmp_path, subscriber, 150) as (node, _):
         for _ in range(6):  # the kernel takes up to 4 MiB for each connection
             publish_megabyte(node)
-        eventually("the node has closed connections", lambda: closed(node, "memory") > 0)
+        eventually("the node has closed connections", lambda: evicted(node) > 0)
         assert memory(node, "VmHWM") < MEMORY + 104 * MEBIBYTE
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
-from crowd import closed, connection, raise_own_limit, raw, reset
+from crowd import connection, evicted, raise_own_limit, raw, reset
 from mqtt import Packets
 from wire import masked
 
@@ -47,7 +47,7 @@ def test_unfinished_messages_do_not_exceed_the_limit_by_much(monkeypatch, tmp_pa
                 wire.sendall(start)
         finally:
             node.resume()
-        eventually("the node has closed half of the connections", lambda: closed(node, "memory") >= COUNT // 2)
+        eventually("the node has closed half of the connections", lambda: evicted(node) >= COUNT // 2)
         # The peak includes the program's code. The kernel may have dropped some of that code since the peak.
         peak_without_code = memory(node, "VmHWM") - max(code_before, memory(node, "RssFile"))
         # The usual peak is 120 to 130% of the limit. Without the check on input, it is 190 to 300%.

@@ -11,7 +11,7 @@ import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import LIMIT, Cluster, eventually
-from crowd import connection
+from crowd import DISCONNECTED, connection, despite_eviction
 from live import Live
 from test_socket_memory import queues
 from tokens import auth_flags, token
@@ -65,7 +65,12 @@ def test_a_subscriber_survives_requests_that_fill_the_memory(tmp_path, disconnec
                 connection.close()
             connections = [send_query(node)]  # waits behind the reads of the others
         for connection in connections:
-            assert "errors" in response_on(connection)
+            try:
+                assert "errors" in response_on(connection)
+            except DISCONNECTED:
+                # A slow node reaches the last stage of a shortage, in which it closes a quarter of its connections.
+                assert "it refuses new messages" in node.log.read_text()
+        despite_eviction(node, lambda: eventually("the node is ready", lambda: node.call("GET", "/readyz")[0] == 200))
         subscriber.publish("news/0", "still here")
         assert subscriber.event()["data"] == "still here"
 

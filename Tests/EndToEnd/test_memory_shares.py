@@ -7,7 +7,7 @@ import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
-from crowd import closed
+from crowd import evicted
 from live import Refused, live
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -113,7 +113,7 @@ def test_a_fragmented_heap_counts_as_used_memory(node):
         with suppress(OSError, AssertionError):  # the node may close the connections before the end
             for size in 3_584, 2_560, 1_792, 1_280, 896:
                 fragment_heap(wires, size)
-        eventually("the node has closed a connection", lambda: closed(node, "memory") > 0)
+        eventually("the node has closed a connection", lambda: evicted(node) > 0)
 
 
 def accepts(client, topic):

@@ -10,7 +10,7 @@ import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
-from crowd import address, closed, parsed, raise_own_limit, raw
+from crowd import DISCONNECTED, address, despite_eviction, evicted, parsed, raise_own_limit, raw
 from live import LIMIT
 from node_threads import frozen, loop_threads
 from test_floods import dial
@@ -79,7 +79,8 @@ def subscribe_without_reading(node, stack, count, size):
         wire.sendall(masked(0x81, json.dumps(subscribe).encode()))
         while b'"subscribe"' not in (received := wire.recv(4_096)):
             assert received
-    node.call("POST", "/api/v1/topics/news/messages", {"message": "x" * size})
+    with contextlib.suppress(*DISCONNECTED):  # the broadcast can make the node close this connection too
+        node.call("POST", "/api/v1/topics/news/messages", {"message": "x" * size})
     for wire in wires:
         with contextlib.suppress(ConnectionError):
             wire.recv(1, socket.MSG_PEEK)
@@ -93,7 +94,7 @@ def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small)
             if "closes the connections that use the most memory" in small.log.read_text():
                 break
         eventually("the memory guard has acted", lambda: "use the most memory" in small.log.read_text(), LIMIT)
-        eventually("the node has closed connections", lambda: closed(small, "memory") > 0, LIMIT)
+        eventually("the node has closed connections", lambda: evicted(small) > 0, LIMIT)
 
 
 def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
@@ -122,7 +123,7 @@ def test_the_node_frees_unread_input_while_its_event_loops_are_blocked(small):
             with contextlib.suppress(ConnectionError):
                 wire.sendall(bytes(60_000))
         eventually("the input fits", lambda: sum(unread for _, unread in queues(small.front)) < MEMORY, LIMIT)
-    assert small.call("GET", "/healthz")[0] == 200
+    assert despite_eviction(small, lambda: small.call("GET", "/healthz"))[0] == 200
 
 
 def test_the_node_resets_a_flood_of_input_as_soon_as_it_is_above_its_limit():
