@@ -25,9 +25,14 @@ REQUEST = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n"
 # In seconds. After a minute, timeouts would empty the sockets even without a limit.
 BEFORE_TIMEOUTS = 50
 
+# Other tests fill and free so many socket buffers that the kernel shrinks those of these tests. They also change the
+# machine's total, from which a node decides when to measure its own sockets.
+pytestmark = pytest.mark.alone
+
 
 @pytest.fixture
-def small(tmp_path):
+def small(tmp_path, monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "2")  # the room for closed connections is divided among the loops
     raise_own_limit()
     with Cluster(1, *auth_flags(tmp_path, f"limits: {{memory-bytes: {MEMORY}}}\n"), token=ROOT) as cluster:
         yield cluster[0]
@@ -89,11 +94,16 @@ def subscribe_without_reading(node, stack, count, size):
 
 def test_the_node_closes_connections_whose_socket_buffers_fill_its_memory(small):
     with contextlib.ExitStack() as stack:
-        for _ in range(600):
-            stack.enter_context(request_without_reading(small, hangs_up=False))
-            if "closes the connections that use the most memory" in small.log.read_text():
-                break
-        eventually("the memory guard has acted", lambda: "use the most memory" in small.log.read_text(), LIMIT)
+
+        def add_clients(count):
+            for _ in range(count):
+                stack.enter_context(request_without_reading(small, hangs_up=False))
+                assert memory(small) < MEMORY * 3 // 4, "only the socket buffers may cause the shortage"
+            return "closes the connections that use the most memory" in small.log.read_text()
+
+        add_clients(250)
+        # If the buffers grow fast, the node resets sockets instead, which ends the shortage. So go on in small steps.
+        eventually("the memory guard has acted", lambda: add_clients(10))
         eventually("the node has closed connections", lambda: evicted(small) > 0, LIMIT)
 
 
@@ -177,6 +187,9 @@ def test_a_slow_client_gets_the_whole_response_while_another_address_fills_the_k
 def test_strangers_cannot_fill_the_socket_buffers_of_the_bus_port(small):
     with contextlib.ExitStack() as stack:
         strangers = [stack.enter_context(dial(small.bus)) for _ in range(200)]
+        # A node that still has to accept them would read the first ones before it sees the input of the others.
+        for stranger in strangers:
+            stranger.recv(1, socket.MSG_PEEK)
         small.pause()
         sent = 0
         for stranger in strangers:
