@@ -184,6 +184,17 @@ def test_a_slow_client_gets_the_whole_response_while_another_address_fills_the_k
     assert status == 200 and "paths" in json.loads(body)
 
 
+def test_closed_connections_keep_few_of_the_open_files(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    cluster = Cluster(1, "--limits-memory-bytes", str(1_024 * MEBIBYTE))  # enough for all their bytes
+    node, command = cluster[0], cluster[0].command()
+    node.command = lambda: ["prlimit", "--nofile=256:256", *command]
+    with cluster, contextlib.ExitStack() as stack:
+        for _ in range(40):
+            stack.enter_context(request_without_reading(node, hangs_up=True))
+        eventually("only a few linger", lambda: 0 < sum(map(bool, send_queues(node))) <= 256 // 32, BEFORE_TIMEOUTS)
+
+
 def test_strangers_cannot_fill_the_socket_buffers_of_the_bus_port(small):
     with contextlib.ExitStack() as stack:
         strangers = [stack.enter_context(dial(small.bus)) for _ in range(200)]
