@@ -120,6 +120,18 @@ struct RustyDBTranscriptTests {
         #expect(refusal(of: #"{"type":"unsubscribe","id":"x"}"#, bench)?.contains(#"has the id "x""#) == true)
     }
 
+    @Test("counts the filters of a subscription toward the connection's memory, until the subscription ends")
+    func memoryOfFilters() {
+        let bench = bench()
+        let long = String(repeating: "x", count: 200)
+        let names: [String] = (0..<100).map { (number: Int) in "\"\(long)\(number)\"" }
+        let topics: String = names.joined(separator: ",")
+        _ = bench.send(#"{"type":"subscribe","payload":{"topics":[\#(topics)]},"id":"s1"}"#)
+        #expect(bench.conversation.heldBytes >= 20_000)
+        _ = bench.send(#"{"type":"unsubscribe","id":"s1"}"#)
+        #expect(bench.conversation.heldBytes == 0)
+    }
+
     /// Returns the error with which a message is refused, or `nil` if it is accepted.
     private func refusal(of text: String, _ bench: GraphQLBench) -> String? {
         _ = bench.send(text)
