@@ -15,6 +15,7 @@ from crowd import DISCONNECTED, connection, despite_eviction
 from live import Live
 from test_socket_memory import queues
 from tokens import auth_flags, token
+from wire import Wire
 
 EVE, ROOT = token("eve", ["admin"]), token("root", ["admin"])
 CONFIGURATION = f"limits: {{memory-bytes: {256 * MEBIBYTE}}}\n"
@@ -108,3 +109,25 @@ def test_requests_that_wait_for_a_thread_cannot_fill_the_memory():
                 wire.recv(4_096)
         # The peak includes the program's code, and one request for each thread of the pool.
         assert memory(node, "VmHWM") < (160 + 8 * os.cpu_count()) * MEBIBYTE
+
+
+def test_a_node_that_is_far_above_its_limit_refuses_only_large_pages_of_history(monkeypatch):
+    """The node restarts with too little memory for its topics, so closing connections cannot end the shortage."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1, "--limits-memory-bytes", str(1_024 * MEBIBYTE)) as cluster:
+        node = cluster[0]
+        with contextlib.closing(Wire(node)) as wire:
+            for batch in range(400):
+                for number in range(200):
+                    wire.say("create-topic", topicName=f"{batch}-{number:0240}")
+                wire.say("create-topic", id="last", topicName=f"{batch}")
+                wire.answer("last")
+        small, large = "/api/v1/topics/0/messages", "/api/v1/topics/1/messages"
+        for path, size in ((small, 100), (large, 30_000)):
+            assert node.call("POST", path, {"message": "x" * size})[0] < 300
+        assert node.stop() == 0
+        node.flags[-1] = str(32 * MEBIBYTE)
+        node.start()
+        status, error = despite_eviction(node, lambda: node.call("GET", large))
+        assert status == 503 and "ask for less data" in str(error)
+        assert "x" * 100 in str(despite_eviction(node, lambda: node.get(small)))
