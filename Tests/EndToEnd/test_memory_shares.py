@@ -50,6 +50,27 @@ def test_topics_cannot_fill_the_memory(node):
     assert "delete unused topics" in fill(node, ROOT, "create-topic", {"topicName": "root-%d"})
 
 
+@pytest.mark.parametrize("node", [8 * MEMORY], indirect=True)
+def test_changing_a_topic_takes_little_memory(node):
+    count = 80_000  # enough to fill the caches of recent records before the measurement
+
+    def ask_for_each_topic(method, **attributes):
+        request = json.dumps({"id": 1, "method": method, "attributes": {"topicName": "eve-%d", **attributes}})
+        with closing(Wire(node, token=EVE)) as wire:
+            for first in range(0, count, BATCH):
+                numbers = range(first, first + BATCH)
+                wire.socket.sendall(b"".join(masked(0x81, (request % number).encode()) for number in numbers))
+                replies = []
+                while len(replies) < BATCH:
+                    replies += [reply for reply in wire.receive() if '"ok":' in reply]
+                assert all('"ok":true' in reply for reply in replies)
+
+    ask_for_each_topic("create-topic")
+    before = memory(node)
+    ask_for_each_topic("set-topic", permission=16_256)
+    eventually("a change takes less than 450 bytes", lambda: memory(node) - before < 450 * count)
+
+
 def test_rows_cannot_fill_the_memory(node):
     with live(node, EVE) as eve, live(node, ADA) as ada:
         eve.create("eve", kind="table")

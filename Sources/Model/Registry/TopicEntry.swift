@@ -16,6 +16,9 @@ package struct TopicEntry: Equatable, Sendable {
         /// The usual case: nobody has changed the topic since it was created, and all earlier topics with this name are
         /// deleted. Storing the topic's definition is then enough.
         case unchanged(TopicDefinition)
+        /// Like `unchanged`, but the settings come from a change, and no conflicting change is known. `namesOwner` says
+        /// whether that change has a ``Settings/owner``. This case takes 64 bytes, and `general` about 400.
+        indirect case changed(TopicDefinition, revision: UInt64, Stamp, namesOwner: Bool)
         indirect case general(TopicName, ended: UInt32, [Generation], live: TopicDefinition?)
     }
 
@@ -59,16 +62,28 @@ package struct TopicEntry: Equatable, Sendable {
 
     init(name: TopicName, ended: UInt32, generations: [Generation]) {
         let live = generations.first { $0.creation != nil && $0.settings != nil }?.definition(of: name)
-        if let live, live.generation - 1 == ended, generations == [Generation(creating: live)] {
-            storage = .unchanged(live)
+        if let live, live.generation - 1 == ended {
+            let compact = TopicEntry(live, lastChange: generations[0].change)
+            if compact.generations == generations {
+                storage = compact.storage
+                return
+            }
+        }
+        storage = .general(name, ended: ended, generations, live: live)
+    }
+
+    /// Creates a compact entry, which knows only the current topic and the change that its settings come from.
+    private init(_ live: TopicDefinition, lastChange: Settings?) {
+        if let change = lastChange {
+            storage = .changed(live, revision: change.revision, change.stamp, namesOwner: change.owner != nil)
         } else {
-            storage = .general(name, ended: ended, generations, live: live)
+            storage = .unchanged(live)
         }
     }
 
     package var name: TopicName {
         switch storage {
-        case .unchanged(let live): live.name
+        case .unchanged(let live), .changed(let live, _, _, _): live.name
         case .general(let name, _, _, _): name
         }
     }
@@ -77,7 +92,7 @@ package struct TopicEntry: Equatable, Sendable {
     /// time it is created.
     package var ended: UInt32 {
         switch storage {
-        case .unchanged(let live): live.generation - 1
+        case .unchanged(let live), .changed(let live, _, _, _): live.generation - 1
         case .general(_, let ended, _, _): ended
         }
     }
@@ -85,7 +100,7 @@ package struct TopicEntry: Equatable, Sendable {
     /// The known generations after `ended`, ascending.
     package var generations: [Generation] {
         switch storage {
-        case .unchanged(let live): [Generation(creating: live)]
+        case .unchanged(let live), .changed(let live, _, _, _): [Generation(of: live, lastChange: lastChange)]
         case .general(_, _, let generations, _): generations
         }
     }
@@ -93,7 +108,7 @@ package struct TopicEntry: Equatable, Sendable {
     /// The definition of the current generation; nil if the topic does not exist.
     package var live: TopicDefinition? {
         switch storage {
-        case .unchanged(let live): live
+        case .unchanged(let live), .changed(let live, _, _, _): live
         case .general(_, _, _, let live): live
         }
     }
@@ -149,6 +164,8 @@ package struct TopicEntry: Equatable, Sendable {
     package var lastChange: Settings? {
         switch storage {
         case .unchanged: nil
+        case .changed(let live, let revision, let stamp, let namesOwner):
+            Settings(revision: revision, stamp: stamp, value: live.settings, owner: namesOwner ? live.owner : nil)
         case .general(_, _, let generations, _): generations.first { $0.creation != nil }?.change
         }
     }
@@ -156,8 +173,11 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether this entry contains a change of settings whose `owner` is not nil. Older builds cannot read such an
     /// entry.
     package var hasOwnersInChanges: Bool {
-        guard case .general(_, _, let generations, _) = storage else { return false }
-        return generations.contains { $0.hasOwnersInChanges }
+        switch storage {
+        case .unchanged: false
+        case .changed(_, _, _, let namesOwner): namesOwner
+        case .general(_, _, let generations, _): generations.contains { $0.hasOwnersInChanges }
+        }
     }
 
     package mutating func merge(_ change: TopicChange, stamp: Stamp) {
@@ -185,7 +205,7 @@ package struct TopicEntry: Equatable, Sendable {
     mutating func share(_ definition: TopicDefinition) {
         guard definition == live else { return }
         switch storage {
-        case .unchanged: storage = .unchanged(definition)
+        case .unchanged, .changed: self = TopicEntry(definition, lastChange: lastChange)
         case .general: storage = .general(name, ended: ended, generations, live: definition)
         }
     }
@@ -213,13 +233,13 @@ package struct TopicEntry: Equatable, Sendable {
 }
 
 extension TopicEntry.Generation {
-    /// Creates the `Generation` value for a new topic, from the topic's definition.
-    fileprivate init(creating topic: TopicDefinition) {
+    /// Creates the `Generation` value from a topic's definition and the change that its settings come from, if any.
+    fileprivate init(of topic: TopicDefinition, lastChange: TopicEntry.Settings?) {
         let stamp = Stamp(time: topic.created, origin: topic.creator)
         number = topic.generation
         creation = TopicEntry.Creation(
             stamp: stamp, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups)
-        initialSettings = topic.settings
+        if let lastChange { changes = [lastChange] } else { initialSettings = topic.settings }
     }
 
     fileprivate func definition(of name: TopicName) -> TopicDefinition? {
