@@ -53,6 +53,20 @@ struct RetentionTests {
         #expect(!budget.isMeasuring)
     }
 
+    @Test("notices when the indexes of many small topics fill the memory", arguments: [false, true])
+    mutating func indexOfSmallTopics(areTables: Bool) throws {
+        var (log, budget) = (try Log.open(storage).log, IndexBudget(limit: 50_000))
+        let names = try (0..<100).map { try TopicName("topic/\($0)") }
+        try log.append(names.map { author.creation($0, kind: areTables ? .table : .stream) })
+        let before = budget.update(from: log, mayHaveShrunk: false)
+        for name in names {
+            let first = areTables ? author.row("k", 1, topic: name, payload: "1") : author.message(topic: name, id: "1")
+            try log.append([first])
+        }
+        let after = budget.update(from: log, mayHaveShrunk: false)
+        #expect([before, after] == [nil, .owners(["ann"])])
+    }
+
     @Test("limits the bytes of payload")
     mutating func bytes() throws {
         var log = try Log.open(storage).log

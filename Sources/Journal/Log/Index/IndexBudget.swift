@@ -52,8 +52,9 @@ package struct IndexBudget: Sendable {
     /// How many extra topics a measurement step visits for each record appended since the previous step. The busier the
     /// log is, the fewer steps it takes to measure the index's memory.
     private static let topicsPerRecord = 16
-    /// A generous estimate of the bytes that one record adds to the index.
-    private static let recordBytes = 256
+    /// A generous estimate of the bytes that one record adds to the index. Most records add far less, but a topic's
+    /// first row or message id creates a whole ``MessageIndex``.
+    private static let recordBytes = 1_024
 
     private let limit: Int
     /// The local sequence number at which the next measurement is due.
@@ -112,7 +113,7 @@ package struct IndexBudget: Sendable {
             guard let withOwners = advance(by: topicCount, in: log) else { return nil }
             result = withOwners
         }
-        let records = max(limit - result.total, limit / 16) / Self.recordBytes + 1
+        let records = max(limit - result.total, limit / 8) / Self.recordBytes + 1
         nextMeasurement = log.appendedThrough.addingWithSaturation(UInt64(records))
         let before = shortage
         shortage = result.total > limit ? IndexShortage(usage: result.usage ?? [:], limit: limit) : .nobody

@@ -35,8 +35,23 @@ package struct MessageIndex: Sendable {
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordBuffer? { extras.value.ring }
 
-    /// The approximate memory used by the entries and the message ids, in bytes.
-    var byteCount: Int { partitions.reduce(duplicates.byteCount) { $0 + $1.byteCount } }
+    /// The approximate memory used by the index, in bytes. Omits table rows and the records of a memory topic, which
+    /// have their own limits.
+    ///
+    /// - Parameter empty: an empty index. The memory that this index shares with it does not count.
+    func byteCount(addedTo empty: MessageIndex) -> Int {
+        let entries = partitions.reduce(Self.baseBytes) { $0 + $1.byteCount }
+        if extras.sharesStorage(with: empty.extras) { return entries }
+        return entries + MemoryLayout<Extras>.stride + duplicates.byteCount + (rows.isEmpty ? 0 : Self.tableBytes)
+    }
+
+    /// The memory for an index with one partition, including its key and bucket in ``MessageIndexes``.
+    ///
+    /// The fixed cost of further partitions is left out. Restarts add them and retention does not free them, so an
+    /// owner who was refused because of them could do nothing about it.
+    private static let baseBytes = 80 + MemoryLayout<PartitionIndex>.stride
+    /// The memory for a table's dictionaries in the log and the sequencer, without the rows.
+    private static let tableBytes = 384
 
     /// How copies of a message are recognized.
     package struct Deduplication: Sendable {

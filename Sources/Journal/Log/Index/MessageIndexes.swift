@@ -25,7 +25,9 @@ package struct MessageIndexes: Sequence, Sendable {
     /// The approximate memory used by each topic's index, in bytes. Omits topics stored as a ``SingleMessage``.
     /// Each element is computed when it is read.
     package var byteCounts: LazyMapSequence<Range<Int>, (topic: TopicName, bytes: Int)> {
-        (0..<full.count).lazy.map { [full] in (full.key(at: $0).name, full[valueAt: $0].byteCount) }
+        (0..<full.count).lazy.map { [full, empty] in
+            (full.key(at: $0).name, full[valueAt: $0].byteCount(addedTo: empty))
+        }
     }
 
     package func makeIterator() -> AnyIterator<(key: TopicGeneration, value: MessageIndex)> {
