@@ -8,7 +8,7 @@ struct Checkpoint: Sendable {
     var registry = Registry()
     var vector = VersionVector()
     /// The last known offset of every partition, sorted by topic.
-    var heads: [Head] = []
+    var heads = PagedArray<Head>()
     var forgotten: [NodeID: Epoch] = [:]
     var lastTimes: [Origin: HybridTime] = [:]
     var lastSequence: UInt64 = 0
@@ -51,7 +51,10 @@ struct Checkpoint: Sendable {
         writer.varint(lastSequence)
         writer.u64(durable.segment)
         writer.varint(UInt64(durable.length))
-        registry.encode(
+        writer.varint(UInt64(registry.entries.count))
+        let beforeTopics = writer.bytes
+        writer = ByteWriter()
+        registry.encodeAfterTopics(
             into: &writer, withDepartures: version > 1, withSchedules: version > 2, withPurges: version > 3)
         vector.encode(into: &writer)
         writer.varint(UInt64(heads.count))
@@ -66,7 +69,9 @@ struct Checkpoint: Sendable {
             writer.origin(origin)
             writer.u64(time.rawValue)
         }
-        return EncodedCheckpoint(version: version, beforeHeads: beforeHeads, heads: heads, afterHeads: writer.bytes)
+        return EncodedCheckpoint(
+            version: version, beforeTopics: beforeTopics, topics: registry.sortedEntries, beforeHeads: beforeHeads,
+            heads: heads, afterHeads: writer.bytes)
     }
 
     static func decode(_ bytes: [UInt8]) throws(FormatError) -> Checkpoint {
@@ -102,15 +107,17 @@ struct Checkpoint: Sendable {
 
 /// A checkpoint that is ready to be written. Any thread may write it.
 ///
-/// The heads (the last offset of each partition) are not encoded until the file is written. Each encoded head includes
-/// its topic's name, so encoding them all in advance could take much of the node's memory.
+/// The topics and the heads (the last offset of each partition) are not encoded until the file is written. Each of them
+/// includes a topic's name, so encoding them all in advance could take much of the node's memory.
 struct EncodedCheckpoint: Sendable {
-    /// `heads` (the last offset of each partition) is written in chunks of about this many bytes.
+    /// `topics` and `heads` are written in chunks of about this many bytes.
     private static let chunkSize = 256 << 10
 
     fileprivate let version: UInt8
+    fileprivate let beforeTopics: [UInt8]
+    fileprivate let topics: [TopicEntry]
     fileprivate let beforeHeads: [UInt8]
-    fileprivate let heads: [Checkpoint.Head]
+    fileprivate let heads: PagedArray<Checkpoint.Head>
     fileprivate let afterHeads: [UInt8]
 
     /// Writes and syncs the file, atomically.
@@ -131,8 +138,17 @@ struct EncodedCheckpoint: Sendable {
     }
 
     private func forEachChunk(_ body: ([UInt8]) throws(StorageError) -> Void) throws(StorageError) {
-        try body(beforeHeads)
         var writer = ByteWriter()
+        writer.raw(beforeTopics)
+        for topic in topics {
+            topic.encode(into: &writer)
+            guard writer.bytes.count >= Self.chunkSize else { continue }
+            try body(writer.bytes)
+            writer.truncate(to: 0)
+        }
+        if !writer.bytes.isEmpty { try body(writer.bytes) }
+        writer.truncate(to: 0)
+        try body(beforeHeads)
         for head in heads {
             writer.string(head.topic.text)
             writer.origin(head.partition.origin)

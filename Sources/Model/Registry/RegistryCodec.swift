@@ -128,6 +128,15 @@ extension Registry {
     ) {
         writer.varint(UInt64(entries.count))
         for entry in sortedEntries { entry.encode(into: &writer) }
+        encodeAfterTopics(
+            into: &writer, withDepartures: withDepartures, withSchedules: withSchedules, withPurges: withPurges)
+    }
+
+    /// Encodes the sections that follow the topics. The caller must first write the number of entries, and then the
+    /// ``sortedEntries``.
+    package func encodeAfterTopics(
+        into writer: inout ByteWriter, withDepartures: Bool, withSchedules: Bool, withPurges: Bool
+    ) {
         writer.varint(UInt64(members.count))
         for (node, member) in members.sorted(by: { $0.key < $1.key }) {
             writer.u64(node.rawValue)

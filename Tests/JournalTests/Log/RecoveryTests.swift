@@ -175,6 +175,17 @@ struct RecoveryTests {
         #expect(recovered.damagedFiles.isEmpty && Set(recovered.heads.keys) == Set(topics))
     }
 
+    @Test("writes the topics of a checkpoint in small chunks")
+    mutating func checkpointOfManyTopics() throws {
+        var log = try Log.open(storage).log
+        let prefix = String(repeating: "x", count: 240)
+        for number in 0..<3_000 { try log.append([author.creation(TopicName.topic(prefix + "\(number)"))]) }
+        try log.writeCheckpoint()
+        #expect(storage.largestAppend < 400_000)
+        let recovered = try Log.open(MemoryStorage(storage.contents.filter { $0.key != segment })).recovered
+        #expect(recovered.registry == log.registry)
+    }
+
     @Test("ignores a damaged checkpoint, and reports it")
     mutating func damagedCheckpoint() throws {
         var log = try Log.open(storage).log

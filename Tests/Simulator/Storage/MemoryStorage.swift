@@ -28,6 +28,7 @@ package final class MemoryStorage: Storage {
         var onSync: @Sendable () -> Void = {}
         var onRead: (@Sendable () -> Void)?
         var appends = 0
+        var largestAppend = 0
         var reads = 0
         var syncs = 0
     }
@@ -35,6 +36,9 @@ package final class MemoryStorage: Storage {
     private let state = Mutex(State())
 
     package init() {}
+
+    /// The most bytes that one call has tried to append.
+    package var largestAppend: Int { state.withLock { $0.largestAppend } }
 
     // MARK: Storage
 
@@ -67,6 +71,7 @@ package final class MemoryStorage: Storage {
         try change { state throws(StorageError) in
             let file = try state.file(name)
             state.appends += 1
+            state.largestAppend = max(state.largestAppend, bytes.count)
             let room = max(0, state.capacity - state.size)
             state.files[file]!.bytes += bytes.prefix(room)
             if room < bytes.count { throw .full }

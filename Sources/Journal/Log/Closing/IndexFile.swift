@@ -75,7 +75,8 @@ extension Log {
         do { try storage.create(IndexFile.name) } catch StorageError.exists {
             try storage.truncate(IndexFile.name, to: 0)
         }
-        let kept = topics.filter { $0.value.ring == nil }
+        // Collect only the keys. A list of the indexes would expand all compact ones at once.
+        let kept = topics.keys.filter { !topics.hasRing($0) }
         var head = ByteWriter(reservingCapacity: 65_536)
         head.varint(appendedThrough)
         head.u64(deduplication.secret.low)
@@ -88,7 +89,8 @@ extension Log {
         }
         head.varint(UInt64(kept.count))
         try IndexFile.append(head, in: storage)
-        for (key, topic) in kept.sorted(by: { ($0.key.name, $0.key.generation) < ($1.key.name, $1.key.generation) }) {
+        for key in kept.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
+            let topic = topics[key] ?? topics.empty
             var part = ByteWriter(reservingCapacity: 256 + 16 * topic.count)
             part.string(key.name.text)
             part.varint(UInt64(key.generation))
