@@ -75,6 +75,26 @@ struct RegistryTests {
         }
     }
 
+    @Test("lists exactly the topics with a retention limit", arguments: [false, true])
+    func limitedRetention(isPurged: Bool) throws {
+        for seed in 1...200 as ClosedRange<UInt64> {
+            var random = RandomSource(seed: seed)
+            var registry = Registry()
+            if isPurged { registry.merge(PurgeRecord.begun) }
+            for (change, stamp) in try Self.changes(&random, count: 12) {
+                registry.merge(change, stamp: stamp)
+                if Bool.random(using: &random) {
+                    let unlimited = TopicChange.changed(
+                        change.name, generation: 1, revision: 5, settings: TopicSettings(), owner: nil)
+                    registry.merge(unlimited, stamp: stamp)
+                }
+                let listed = registry.entries.withLimitedRetention.sorted { $0.name < $1.name }
+                let expected = registry.liveTopics.filter { $0.settings.retention != Retention.unlimited }
+                #expect(listed == expected, "seed \(seed)")
+            }
+        }
+    }
+
     @Test("can be encoded and decoded")
     func codec() throws {
         for seed in 1...200 as ClosedRange<UInt64> {

@@ -5,6 +5,8 @@
 package struct TopicEntries: Sequence, Equatable, Sendable {
     private var entries = PagedArray<TopicEntry>()
     private var index = HashIndex()
+    /// For each element of `entries`, whether it is an existing topic with a retention limit.
+    private var isLimited: [Bool] = []
 
     package var count: Int { entries.count }
     package var isEmpty: Bool { entries.isEmpty }
@@ -13,17 +15,33 @@ package struct TopicEntries: Sequence, Equatable, Sendable {
 
     package func makeIterator() -> PagedArray<TopicEntry>.Iterator { entries.makeIterator() }
 
+    /// The existing topics that have a retention limit. Reads only one byte for each of the other topics.
+    package var withLimitedRetention: [TopicDefinition] {
+        var topics: [TopicDefinition] = []
+        for position in isLimited.indices where isLimited[position] {
+            if let topic = entries[position].live { topics.append(topic) }
+        }
+        return topics
+    }
+
     /// Adds an entry, or replaces the entry with the same name.
     mutating func update(with entry: TopicEntry) {
-        if let position = position(of: entry.name) { return entries[position] = entry }
+        let hasLimit = (entry.live?.settings.retention ?? Retention.unlimited) != Retention.unlimited
+        if let position = position(of: entry.name) {
+            isLimited[position] = hasLimit
+            return entries[position] = entry
+        }
         index.insert(entries.count, hash: entry.name.shortHash)
         entries.append(entry)
+        isLimited.append(hasLimit)
     }
 
     mutating func remove(_ name: TopicName) {
         guard let position = position(of: name) else { return }
         index.remove(position, hash: name.shortHash)
         entries.swapRemove(at: position)
+        isLimited.swapAt(position, entries.count)
+        isLimited.removeLast()
         guard position < entries.count else { return }
         index.move(from: entries.count, to: position, hash: entries[position].name.shortHash)
     }

@@ -71,9 +71,7 @@ extension Log {
     /// Drops the messages that exceed a retention limit or whose time to live has passed.
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
-        for entry in registry.entries {
-            if let definition = entry.live { enforceRetention(of: definition, at: now) }
-        }
+        for definition in registry.entries.withLimitedRetention { enforceRetention(of: definition, at: now) }
         for key in topics.needingMaintenance {
             var expired = DeadBytes()
             topics[key]?.expire(at: now) { expired.add($0) }
