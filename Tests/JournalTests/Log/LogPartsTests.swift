@@ -92,6 +92,17 @@ struct RingUsageTests {
         #expect(usage.bytes == 920)
     }
 
+    @Test("keeps the order if an owner has several messages in a row")
+    func consecutiveMessages() {
+        var usage = RingUsage(limit: 1_000)
+        for sequence in 1...120 {
+            usage.append(news, owner: "u\(sequence / 3 % 20)", sequence: UInt64(sequence), change: 10)
+        }
+        let sequences = (0...120).compactMap { _ in usage.popExcess()?.sequence }
+        let expected = [UInt64](1...120)
+        #expect(sequences == expected)
+    }
+
     @Test("returns the messages of the largest owner first")
     func largestOwner() {
         var usage = RingUsage(limit: 1_000)

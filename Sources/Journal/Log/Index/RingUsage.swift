@@ -20,7 +20,7 @@ package struct RingUsage: Sendable {
     /// The messages in one user's topics, and how much memory they use.
     private struct Account: Sendable {
         var bytes = 0
-        /// The messages in this user's topics, oldest first. Each also has an entry in `order`.
+        /// The messages in this user's topics, oldest first. Each is covered by an entry in `order`.
         var arrivals = Deque<Arrival>()
         var peak = PeakCount()
 
@@ -43,7 +43,10 @@ package struct RingUsage: Sendable {
 
     private let limit: Int
     /// The messages of all topic owners, oldest first. To find a message's topic, look in `accounts[owner]`.
+    /// Consecutive messages of one owner can share an entry, which has the sequence number of the last of them.
     private var order = Deque<(sequence: UInt64, owner: String)>()
+    /// An upper bound for the number of messages that `order` covers, including dropped ones.
+    private var listedCount = 0
     /// The memory usage of each topic owner. Owners without messages have no entry.
     private var accounts: [String: Account] = [:]
     /// The memory limit is divided into equal ``shares``. These are the topic owners who use more than one share. Only
@@ -62,7 +65,12 @@ package struct RingUsage: Sendable {
     package mutating func append(_ key: TopicGeneration, owner: String, sequence: UInt64, change: Int) {
         let arrival = Arrival(key: key, sequence: sequence)
         bytes += change
-        order.append((sequence, owner))
+        listedCount += 1
+        if order.last?.owner.hasSameBytes(as: owner) == true {
+            order[order.count - 1].sequence = sequence
+        } else {
+            order.append((sequence, owner))
+        }
         let used = accounts[owner, default: Account()].append(arrival, change: change)
         updateLargeOwners(owner, from: used - change, to: used)
     }
@@ -87,9 +95,13 @@ package struct RingUsage: Sendable {
     package mutating func popExcess() -> Arrival? {
         guard bytes > limit else { return nil }
         if let owner = largestOwner, let oldest = accounts[owner]?.popFirst() { return oldest }
-        while let (sequence, owner) = order.popFirst() {
-            // If the account no longer lists the message, it was already dropped.
-            if accounts[owner]?.arrivals.first?.sequence == sequence { return accounts[owner]?.popFirst() }
+        while let (sequence, owner) = order.first {
+            if let oldest = accounts[owner]?.arrivals.first, oldest.sequence <= sequence {
+                listedCount -= 1
+                return accounts[owner]?.popFirst()
+            }
+            // All messages of this entry have been dropped.
+            order.removeFirst()
         }
         return nil
     }
@@ -100,7 +112,7 @@ package struct RingUsage: Sendable {
 
     /// Whether the list of messages (`order`) consists mostly of messages that were already dropped. If so, the
     /// caller must call ``removeDropped(isKept:)``, or the list will grow without limit.
-    package var isMostlyDropped: Bool { order.count > 1_024 && order.count * RecordBuffer.overhead > 2 * bytes }
+    package var isMostlyDropped: Bool { listedCount > 1_024 && listedCount * RecordBuffer.overhead > 2 * bytes }
 
     /// Removes the entries of messages that the ring buffers have dropped.
     package mutating func removeDropped(isKept: (Arrival) -> Bool) {
@@ -111,5 +123,6 @@ package struct RingUsage: Sendable {
         }
         kept.sort { $0.sequence < $1.sequence }
         order = Deque(kept)
+        listedCount = kept.count
     }
 }
