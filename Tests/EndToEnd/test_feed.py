@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from cluster import BINARY, LIMIT, eventually
+from cluster import BINARY, LIMIT, Cluster, eventually
 from test_tables import changes, rows_of
 
 
@@ -193,6 +193,18 @@ def test_errors_explain_why_a_table_cannot_be_published(node, database, tmp_path
     node.call("POST", "/api/v1/topics", {"name": f"{topic}/orders"})
     code, _, error = feed(node, path, "--once", "--install", "--table", "orders", "--topic-prefix", f"{topic}/")
     assert code == 78 and "is not a table" in error
+
+
+def test_the_rows_of_a_table_that_is_dropped_during_an_outage_are_deleted(database, topic):
+    path, connection = database
+    with Cluster(1) as cluster, Feeding(cluster[0], path, "--topic-prefix", f"{topic}/", "--install") as feeding:
+        feeding.await_up_to_date()
+        cluster[0].kill()
+        connection.execute("DROP TABLE orders")
+        eventually("the feed misses the node", lambda: any("trying again" in line for line in feeding.errors))
+        cluster[0].start()
+        eventually("the feed is done", lambda: "roost: connected again" in feeding.errors or feeding.process.poll())
+        assert rows_of(cluster[0], f"{topic}/orders") == {}, feeding.errors
 
 
 def test_a_feed_continues_at_another_node_and_after_a_restart(fresh_three, database, topic):

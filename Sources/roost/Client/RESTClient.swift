@@ -7,6 +7,8 @@ import RoostClient
 struct RESTClient {
     let addresses: [ServerAddress]
     let token: String?
+    /// Whether `call` and `bytes` treat a node as unreachable if it responds with 503, as it does while it starts.
+    var skipsUnavailableNodes = false
 
     /// The maximum size of a response: 64 MiB.
     private static let answerLimit = 64 << 20
@@ -52,6 +54,11 @@ struct RESTClient {
         for address in addresses {
             do throws(CommandFailure) {
                 let (status, bytes) = try await exchange(address, method, path, body)
+                if status == 503, skipsUnavailableNodes {
+                    // Keep the reason: a node that has reached a limit also responds with 503, and says what to do.
+                    let line = String(decoding: bytes.prefix { $0 != UInt8(ascii: "\n") }.prefix(500), as: UTF8.self)
+                    throw CommandFailure.unreachable("\(address) responded with status 503: \(line)")
+                }
                 return (status, bytes, address)
             } catch {
                 guard case .unreachable = error else { throw error }

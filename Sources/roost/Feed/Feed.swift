@@ -14,6 +14,8 @@ final class Feed {
     private let publisher: FeedPublisher
     private let plan: Plan
     private var tables: [String: FedTable] = [:]
+    /// The tables that have disappeared, but whose rows may still be in their topics.
+    private var gone: [FedTable] = []
     /// Two earlier values of SQLite's schema version. If the current version differs, the schema has changed.
     ///
     /// - `schema`: the version when the feed last read the table definitions.
@@ -58,7 +60,7 @@ final class Feed {
     // MARK: Comparing
 
     private func compare() async throws(CommandFailure) -> Int {
-        let gone = try prepareTables()
+        try prepareTables()
         for table in tables.values.sorted(by: { $0.name < $1.name }) { try await topics.prepare(table.topic) }
         var count = 0
         let newest = try changes.newest
@@ -70,6 +72,7 @@ final class Feed {
             try await publish(ended.map { row(table.topic, $0, nil, newest) })
             count += ended.count
         }
+        gone = []
         // The code above has published all changes up to `newest`, so their entries in the change table are no longer
         // needed.
         try changes.deleteChanges(through: newest)
@@ -77,16 +80,18 @@ final class Feed {
         return count
     }
 
-    /// Reads the schema and, with `--install`, adds missing triggers. Returns the tables that have disappeared since
-    /// the last call.
-    private func prepareTables() throws(CommandFailure) -> [FedTable] {
+    /// Reads the schema and, with `--install`, adds missing triggers. Updates `tables` and `gone`.
+    private func prepareTables() throws(CommandFailure) {
         let found = try FedTable.all(in: file, wanted: plan.tables, prefix: plan.prefix)
         for (name, reason) in found.refused {
             let words = "table \"\(name)\" cannot be published: \(reason)"
             if plan.tables != nil { throw .configuration(words) }
             if warned.insert(words).inserted { writeError("roost: \(words)") }
         }
-        let gone = tables.values.filter { table in !found.tables.contains { $0.name == table.name } }
+        // `gone` still has entries if the last comparison could not reach a node.
+        let earlier: [FedTable] = gone + Array(tables.values)
+        gone = earlier.filter { table in !found.tables.contains { $0.name == table.name } }
+        gone.sort { $0.name < $1.name }
         if let missing = plan.tables?.first(where: { name in !found.tables.contains { $0.name == name } }), gone.isEmpty
         {
             throw .configuration("\(file.path) has no table \"\(missing)\"")
@@ -105,7 +110,6 @@ final class Feed {
         id = try changes.id
         tables = Dictionary(uniqueKeysWithValues: found.tables.map { ($0.name, $0) })
         schema = try changes.schemaVersion
-        return gone.sorted { $0.name < $1.name }
     }
 
     /// Compares a database table with its topic, and publishes each row that was added, changed or deleted. All of

@@ -62,10 +62,12 @@ struct FeedCommand: AsyncParsableCommand {
                 let count = try ChangeTable(file: database).uninstall()
                 return writeLine("removed \(count) triggers from \(file)")
             }
+            var rest = try RESTClient(client)
+            rest.skipsUnavailableNodes = true
             let feed = Feed(
                 file: database,
                 plan: Feed.Plan(tables: tables.isEmpty ? nil : tables, prefix: topicPrefix, installs: install),
-                topics: FedTopics(client: try RESTClient(client)),
+                topics: FedTopics(client: rest),
                 publisher: FeedPublisher(addresses: try client.addresses(), token: client.bearer, acknowledgement: ack))
             try await follow(feed)
         }
