@@ -4,9 +4,12 @@ extension Replication {
     /// Processes a frame from a peer's process.
     package mutating func applyFrame(_ bytes: [UInt8], from peer: NodeID, boot: Boot, in turn: inout ReplicationTurn) {
         guard !departed.contains(peer) else { return }
+        // A peer resends its frames while this node is slow. Decoding the copies would make this node slower still.
+        var next: UInt64?
+        if let known = self.index(of: peer, boot) { next = lanes[known].inbound.received + 1 }
         let frame: LaneFrame
         do {
-            frame = try LaneFrame.decode(bytes, versions: settings.versions)
+            frame = try LaneFrame.decode(bytes, versions: settings.versions, expecting: next)
         } catch {
             counters.framesMalformed += 1
             turn.effects.append(.malformed(error, from: peer))

@@ -235,7 +235,8 @@ extension Replication {
         }
     }
 
-    private func index(of peer: NodeID, _ boot: Boot) -> LaneIndex? {
+    /// The lane to one process of a peer; nil if there is none.
+    func index(of peer: NodeID, _ boot: Boot) -> LaneIndex? {
         index(of: peer).flatMap { lanes[$0].boot == boot ? $0 : nil }
     }
 

@@ -366,6 +366,19 @@ struct LaneTests {
         #expect(told.count == 1)
     }
 
+    @Test("acknowledges a repeated or early frame without decoding its items", arguments: [1, 1_000] as [UInt64])
+    func unexpectedFrame(sequence: UInt64) {
+        var bench = LaneBench()
+        bench.runUntilIdle()
+        let header = LaneFrame(sequence: sequence, received: 0, durable: 0, credit: 1 << 20, items: [])
+        let invalidItem: [UInt8] = [255]
+        bench.left.frames = [header.encode(followedBy: invalidItem)]
+        bench.deliverRight()
+        #expect(bench.right.replication.counters.framesMalformed == 0)
+        #expect(bench.right.replication.counters.framesOutOfOrder == 1)
+        #expect(!bench.right.frames.isEmpty)
+    }
+
     @Test("skips a malformed frame, and reports it")
     func malformed() {
         var bench = bench()

@@ -69,8 +69,11 @@ package struct LaneFrame: Sendable {
     }
 
     /// Decodes a frame of any supported version.
+    ///
+    /// - Parameter next: the number of the frame that the receiver waits for. If it is given, any other numbered frame
+    ///   is returned without its items.
     package static func decode(
-        _ bytes: [UInt8], versions: WireVersions = .spoken
+        _ bytes: [UInt8], versions: WireVersions = .spoken, expecting next: UInt64? = nil
     ) throws(FormatError) -> LaneFrame {
         var reader = ByteReader(bytes)
         let version = try reader.u8()
@@ -78,6 +81,7 @@ package struct LaneFrame: Sendable {
         var frame = LaneFrame(
             version: version, sequence: try reader.ordinal(), received: try reader.ordinal(),
             durable: try reader.ordinal(), credit: try reader.varint(), items: [])
+        if let next, frame.sequence != 0, frame.sequence != next { return frame }
         // Reserve capacity up front, because growing the array moves all its items. The estimate assumes small
         // messages, as in most frames.
         frame.items.reserveCapacity(min(reader.remaining, targetBytes) / typicalItemBytes)
