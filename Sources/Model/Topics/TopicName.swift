@@ -24,6 +24,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// Whether this is a system topic: its first level starts with `$`.
     package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
 
+    /// Whether the name is in Unicode Normalization Form C. Other names are slow to sort and to match with wildcards.
+    package var isComposed: Bool { normalForm.isComposed }
+
     /// The same name in Unicode Normalization Form C. The result can be longer than ``maximumLength``, so use it only
     /// for comparisons.
     package var composed: TopicName {

@@ -85,6 +85,18 @@ struct InterestUpdatesTests {
         #expect(updates.nextDeadline == .distantFuture)
     }
 
+    @Test("pass on no name that would have to be normalized again")
+    mutating func spelling() throws {
+        try topics.publish(to: "\u{E9}")
+        try applyChange(base: 0, version: 1, add: ["e\u{301}", "a\u{301}"])
+        let found: [String] = advance() ?? []
+        let areComposed = found.allSatisfy { $0.isComposed }
+        #expect(found == ["\u{E9}"] && areComposed)
+        let unpublished = try TopicName("\u{E1}")
+        let isWanted = interest.wants(unpublished)
+        #expect(isWanted)
+    }
+
     @Test("ignore a change that does not follow the latest version")
     mutating func missingVersion() throws {
         try applyChange(base: 0, version: 1, add: ["a"])

@@ -35,13 +35,16 @@ package struct InterestUpdates {
         /// The topics that this node will start to forward.
         var found: [TopicName] = []
 
-        init(_ change: Change, to interest: inout PeerInterest) {
+        init(_ change: Change, to interest: inout PeerInterest, topics: PublishedTopics) {
             self.change = change
             let added = change.added.filter { !interest.contains($0) }
             let names: [TopicName] = added.compactMap(\.exact)
             if names.count == added.count {
                 filters = nil
-                found = names.sorted(byTopic: { $0 }).filter { !interest.wants($0) }
+                // Sorting and matching would normalize a name again, so use the spelling of the topic itself. If this
+                // node has not published to the topic, it has no offset to report.
+                let composed: [TopicName] = names.compactMap { $0.isComposed ? $0 : topics.spelling(of: $0) }
+                found = composed.sorted(byTopic: { $0 }).filter { !interest.wants($0) }
             } else {
                 filters = FilterTree<Void>(added)
             }
@@ -83,7 +86,7 @@ package struct InterestUpdates {
     ) -> [TopicName]? {
         if scan == nil, let change = waiting {
             waiting = nil
-            scan = Scan(change, to: &interest)
+            scan = Scan(change, to: &interest, topics: topics)
         }
         guard var current = scan else { return nil }
         scan = nil  // Avoids a copy of the found topics.

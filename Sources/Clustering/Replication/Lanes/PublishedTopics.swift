@@ -43,6 +43,12 @@ package struct PublishedTopics {
         return nil
     }
 
+    /// Returns `name` in the Unicode spelling that the list uses; nil if the topic is not in the list.
+    func spelling(of name: TopicName) -> TopicName? {
+        guard let index = position(of: name) else { return nil }
+        return entries[index].name
+    }
+
     private func position(of name: TopicName) -> Int? {
         positions.position(hash: name.shortHash) { entries[$0].name == name }
     }
