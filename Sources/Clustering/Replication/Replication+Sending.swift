@@ -79,8 +79,12 @@ extension Replication {
         }
         guard lanes[index].told.isPending else { return }
         let items = lanes[index].told.drainItems(
-            for: lanes[index].peer, vector: syncedRecords.vector, subscribers: subscribers.local, interests: interests)
+            for: lanes[index].peer, vector: syncedRecords.vector, subscribers: subscribers.local)
         lanes[index].append(items)
+        // Until the previous change of the filters is sent, later changes stay in `told`, which merges them.
+        guard lanes[index].ownInterest.isEmpty else { return }
+        let parts = lanes[index].told.drainInterest(interests)
+        lanes[index].ownInterest.start(parts)
     }
 
     /// Resends all unacknowledged frames if the peer has acknowledged nothing for `resendInterval`. If the peer has

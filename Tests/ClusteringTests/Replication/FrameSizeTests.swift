@@ -98,6 +98,26 @@ struct FrameSizeTests {
         }
     }
 
+    @Test("carry a long list of filters a little at a time, and let records pass it")
+    func manyFilters() throws {
+        let filters: [TopicFilter] = try names(10_000, "wanted").map { TopicFilter($0) }
+        let topic = try TopicName("news")
+        var bench = LaneBench()
+        bench.runUntilIdle()
+        let addition = InterestChange(loop: 0, id: 1, added: filters, removed: [])
+        let removal = InterestChange(loop: 0, id: 2, added: [], removed: filters)
+        for change in [addition, removal] { bench.left.act { $0.interested([change], in: &$1) } }
+        createMemoryTopics([topic], on: &bench.left)
+        while !bench.left.frames.isEmpty {
+            let bytes: Int = bench.left.frames.reduce(0) { $0 + $1.count }
+            #expect(bytes < 400_000)
+            bench.deliverRight()
+            #expect(bench.left.ledger.vector == bench.right.ledger.vector)
+            bench.deliverLeft()
+        }
+        #expect(bench.left.confirmed == [1, 2])
+    }
+
     @Test("replace a long list of subscriber counts completely with a shorter one")
     func fewerSubscribers() throws {
         let topics = try names(10_000, "rooms")

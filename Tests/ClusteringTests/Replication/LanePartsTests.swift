@@ -160,8 +160,8 @@ struct PeerReadsTests {
 @Suite("Filter announcements to a peer")
 struct AnnouncementProgressTests {
     private func takeInterest(_ told: inout AnnouncementProgress, _ interests: InterestAnnouncements) -> [LaneItem] {
-        told.drainItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:], interests: interests)
-            .filter { if case .interest = $0 { true } else { false } }
+        _ = told.drainItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:])
+        return told.drainInterest(interests)
     }
 
     @Test("combine all pending changes into one, and start over if the peer has dropped the filters")

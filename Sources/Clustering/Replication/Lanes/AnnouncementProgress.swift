@@ -123,15 +123,23 @@ package struct AnnouncementProgress {
     }
 
     /// Returns the updates that this node still has to send to the peer, and clears them. They say how far this node
-    /// has synced its logs, how many subscribers it has, and which topics it subscribes to.
+    /// has synced its logs, and how many subscribers it has.
     ///
     /// - Parameter vector: how far this node has synced each replicated log to disk.
     package mutating func drainItems(
-        for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: InterestAnnouncements
+        for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64]
     ) -> [LaneItem] {
         var items: [LaneItem] = []
         if owesVector { items += LaneItem.vector(vector, to: peer) }
         if owesSubscribers { items += LaneItem.subscribers(subscribers) }
+        owesVector = false
+        owesSubscribers = false
+        return items
+    }
+
+    /// Removes the queued change of this node's subscription filters, and returns its parts.
+    package mutating func drainInterest(_ interests: InterestAnnouncements) -> [LaneItem] {
+        var items: [LaneItem] = []
         switch owedInterest {
         case nil: break
         case .all:
@@ -141,8 +149,6 @@ package struct AnnouncementProgress {
             items += LaneItem.interest(
                 base: base, version: interests.version, added: added.sorted(), removed: removed.sorted())
         }
-        owesVector = false
-        owesSubscribers = false
         owedInterest = nil
         return items
     }

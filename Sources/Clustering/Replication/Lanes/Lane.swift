@@ -18,6 +18,8 @@ struct Lane {
     var push = RecordPush()
     var reads = PeerReads()
     var told = AnnouncementProgress()
+    /// The change of this node's subscription filters that is being sent.
+    var ownInterest = InterestQueue()
     var interest = PeerInterest()
     private var interestUpdates = InterestUpdates()
     var digests = DigestComparison()
@@ -185,7 +187,7 @@ struct Lane {
 
     /// Fills the next frame from these sources, in order of priority:
     ///
-    /// 1. control messages
+    /// 1. control messages, and then this node's subscription filters
     /// 2. messages for the peer's event loops
     /// 3. data that was read from the log or a ring buffer
     /// 4. this node's newest records
@@ -198,6 +200,7 @@ struct Lane {
             taken += 1
         }
         if taken > 0 { control.removeFirst(taken) }
+        while let part = ownInterest.moveNext(into: &body, of: window) { told.sent(part, in: window.nextSequence) }
         // A frame is normally filled with peer messages first, and then with log records. But if peer messages filled
         // the whole previous frame, start with the records. Otherwise a flood of peer messages could stop replication.
         let recordsGoFirst = isFilledByPeerMessages
