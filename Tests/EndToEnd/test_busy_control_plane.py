@@ -66,6 +66,56 @@ def test_requests_are_refused_while_too_many_wait_for_the_control_plane():
         eventually("requests are sent again", lambda: "REQUEST_TIMEOUT" in request())
 
 
+def give_request(client, responder, topic):
+    """Makes `responder` the only responder of a new topic, and waits until it has a request from `client`."""
+    responder.create(topic)
+    responder.subscribe(topic, respond=True)
+
+    def has_arrived():
+        client.send({"id": "r", "method": "request", "attributes": dict(topicName=topic, message=1, timeout=300_000)})
+        eventually("the request arrives or fails", lambda: responder.others.qsize() or client.others.qsize())
+        # The request fails if the client's node has not heard of the responder yet.
+        return responder.others.qsize() or client.other()["ok"]
+
+    eventually("the responder has a request", has_arrived)
+
+
+def test_replies_are_refused_while_too_many_wait_for_the_control_plane():
+    with Cluster(2) as cluster, live(cluster[1], compression=None) as client, contextlib.ExitStack() as stack:
+        # The node stops reading from a responder after a large reply, so each reply needs its own connection.
+        responders = [stack.enter_context(live(cluster[0], compression=None)) for _ in range(80)]
+        for number, responder in enumerate(responders):
+            give_request(client, responder, f"t{number}")
+        with frozen(control_thread(cluster[0])):
+            for responder in responders:
+                reply_to = responder.other()["replyTo"]
+                if error := refusal(responder, "reply", replyTo=reply_to, message=MEGABYTE, done=False):
+                    break
+            assert "too many replies wait" in error
+            # A later part would leave a hole in the answer.
+            assert "matches no pending request" in refusal(responder, "reply", replyTo=reply_to, message=1)
+
+
+def test_announcements_are_refused_while_too_many_wait_for_the_control_plane():
+    with Cluster(1) as cluster, live(cluster[0]) as client:
+        client.create("t")
+        client.ask("open-consumer", consumer="c", expiry=0)
+
+        def churn(number):
+            names = [f"{number}-{index}{'x' * 230}/+" for index in range(2_000)]
+            with live(cluster[0], compression=None) as other:
+                other.send({"method": "subscribe", "attributes": {"topicName": names}})
+                return refusal(other, "typing", topicName="t")
+
+        with frozen(control_thread(cluster[0])):
+            assert any("is busy" in churn(number) for number in range(80))
+            assert "is busy" in refusal(client, "subscribe", topicName="new/+")
+            assert "is busy" in refusal(client, "consume", topicName="new/+")
+            assert "is busy" in refusal(client, "subscribe", topicName="t", presence=True)
+            client.subscribe("t")
+        eventually("the node accepts wildcards again", lambda: not refusal(client, "subscribe", topicName="new/+"))
+
+
 def test_a_message_for_many_groups_on_another_node_is_not_copied_for_all_at_once(monkeypatch):
     monkeypatch.setenv("ROOST_LOOPS", "1")
     with Cluster(2) as cluster, live(cluster[0], compression=None) as client, contextlib.ExitStack() as stack:

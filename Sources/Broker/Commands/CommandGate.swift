@@ -72,9 +72,10 @@ final class CommandGate {
 }
 
 extension Refusal {
-    /// The refusal from an overloaded event loop. It is used in two cases:
+    /// The refusal from an overloaded event loop. It is used in three cases:
     /// - A request depends on records that the loop has not delivered yet, and the request cannot be postponed.
     /// - A client changes its presence while some event loop has too many queued presence events.
+    /// - A request would add to a full queue of the control plane (``ControlTraffic``).
     package static let loopIsBehind = Refusal.unavailable("this node is busy with earlier messages: try again")
 
     /// The answer to a new subscription while the node is critically short of memory.

@@ -229,6 +229,11 @@ final class ConsumerLifecycle {
     /// Restores the subscriptions of a consumer that is being opened. Call this method only after the consumer's new
     /// owner has been saved and replicated.
     private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+        if consumer.client != nil, context.hasControlBacklog(.announcements),
+            opened.subscriptions.contains(where: { needsAnnouncement($0.id) })
+        {
+            return close(consumer, because: .loopIsBehind, &turn)
+        }
         for subscription in opened.subscriptions {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
                 return close(consumer, because: refusal, &turn)
@@ -254,9 +259,22 @@ final class ConsumerLifecycle {
             } else if id.group != nil { context.access.wildcardGroupRefusal(id.filter, for: principal) } else {
                 context.access.wildcardRefusal(id.filter, for: principal)
             }
+        if denial == nil, consumer.subscriptions[id] == nil, let refusal = overloadRefusal(of: id) { return refusal }
         let limit = context.settings.connections.subscriptions - context.sessions[sessionIndex].subscriptions.count
         return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
+    }
+
+    private func overloadRefusal(of id: ConsumerSubscription.ID) -> Refusal? {
+        guard context.hasMemory(Session.subscriptionBytes) else { return .shortOfMemory }
+        return context.hasControlBacklog(.announcements) && needsAnnouncement(id) ? .loopIsBehind : nil
+    }
+
+    /// Whether the other nodes may have to be told about a subscription.
+    private func needsAnnouncement(_ id: ConsumerSubscription.ID) -> Bool {
+        if id.group != nil { return true }
+        if let name = id.filter.exact, context.topics[name]?.definition.durability == .disk { return false }
+        return !context.subscriptions.isForwarded(id.filter)
     }
 
     private func shapeRefusal(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> Refusal? {

@@ -41,6 +41,8 @@ final class PresenceHandler {
         let generation = context.topics[topic].definition.generation
         if !isTyping {
             presence.stopTyping(name, connection, &turn)
+        } else if context.hasControlBacklog(.announcements) {
+            return turn.refuse(.loopIsBehind, connection, reference)
         } else if !presence.startTyping(
             name, generation: generation, state, context.sessions[sessionIndex].participant, &turn)
         {

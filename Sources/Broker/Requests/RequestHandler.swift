@@ -160,7 +160,13 @@ final class RequestHandler {
 
     func reply(
         _ command: Command.RequestReply, _ reference: RequestReference, _ participant: Participant, _ turn: inout Turn
-    ) { requests.reply(command, reference, participant, &turn) }
+    ) {
+        if context.hasControlBacklog(.replies), requests.failIfRemote(command.replyTo, participant, &turn) {
+            let reason = "too many replies wait to be sent to other nodes: the request has failed"
+            return turn.refuse(.unavailable(reason), participant.connection, reference)
+        }
+        requests.reply(command, reference, participant, &turn)
+    }
 
     /// Called when the requester's event loop has cancelled a request. The responder can no longer answer it.
     func withdrawn(_ id: RequestID, from connection: ConnectionID, session: String, _ turn: inout Turn) {

@@ -476,6 +476,18 @@ package struct RequestRouter {
         turn.answer(.requested(.replyTaken(command.replyTo)), connection, reference)
     }
 
+    /// Fails a responder's open request if the requester is on another node. Returns whether it did.
+    ///
+    /// Refusing only one reply is not enough: the next part may be on its way, and the answer would have a hole.
+    mutating func failIfRemote(_ number: UInt64, _ participant: Participant, _ turn: inout Turn) -> Bool {
+        guard let id = clients[participant.connection]?.open[number]?.id, id.origin.node != location.origin.node else {
+            return false
+        }
+        endOpen(number, of: participant.connection, &turn)
+        turn.emit(.peerMessage(.unanswered(id, .gone, from: participant.session), to: id.origin.node, loop: id.loop))
+        return true
+    }
+
     /// Converts a responder's reply into the peer messages for the requester's event loop.
     private func peerMessages(for command: Command.RequestReply, to id: RequestID, from session: String)
         -> [PeerMessage]

@@ -56,13 +56,15 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     ///     you set a limit, check ``isBehind`` after each input, and use ``WaitingInputs``.
     ///   - fence: lets other threads hold back new records.
     ///   - hasMemory: returns whether the node can spare this many bytes for subscriptions. It must not call the shard.
-    ///   - hasPresenceBacklog: returns whether too many presence events wait for any event loop of the node.
+    ///   - hasPresenceBacklog: returns whether too many presence events wait for an event loop or the control plane.
+    ///   - hasControlBacklog: returns whether too much of this traffic waits for the control plane.
     ///   - groupInboxPositions: returns this event loop's ``GroupInbox/positions``.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max, fence: DeliveryFence = DeliveryFence(),
         hasMemory: @escaping (Int) -> Bool = { _ in true }, hasPresenceBacklog: @escaping () -> Bool = { false },
+        hasControlBacklog: @escaping (ControlTraffic) -> Bool = { _ in false },
         groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
     ) {
         precondition(settings.reads.perConnection > 0, "a connection must be able to catch up")
@@ -73,7 +75,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         context = ShardContext(
             settings: settings, access: access, ledger: ledger, location: location, topics: topics, heads: heads,
             deliveredThrough: deliveredThrough, hasMemory: hasMemory, hasPresenceBacklog: hasPresenceBacklog,
-            groupInboxPositions: groupInboxPositions)
+            hasControlBacklog: hasControlBacklog, groupInboxPositions: groupInboxPositions)
         consumers = Consumers()
         let topicWork = TopicWork(topicsPerTurn: settings.topics.perTurn)
         authorizer = Authorizer(context: context)

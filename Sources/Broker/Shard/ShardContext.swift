@@ -29,9 +29,11 @@ package final class ShardContext {
     let ledger: any Ledger
     /// Returns whether the node can spare this many bytes for subscriptions.
     let hasMemory: (Int) -> Bool
-    /// Returns true if at least one of the node's event loops has too many presence events in its queue. Clients may
+    /// Returns true if an event loop or the control plane has too many presence events in its queue. Clients may
     /// then leave topics and groups, but may not join them or change their presence.
     let hasPresenceBacklog: () -> Bool
+    /// Returns true if too much of this traffic waits for the control plane.
+    let hasControlBacklog: (ControlTraffic) -> Bool
     /// Returns this event loop's ``GroupInbox/positions``.
     let groupInboxPositions: () -> Range<Int>
     private(set) var access: AccessPolicy
@@ -52,10 +54,12 @@ package final class ShardContext {
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, hasMemory: @escaping (Int) -> Bool = { _ in true },
         hasPresenceBacklog: @escaping () -> Bool = { false },
+        hasControlBacklog: @escaping (ControlTraffic) -> Bool = { _ in false },
         groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
     ) {
         self.hasMemory = hasMemory
         self.hasPresenceBacklog = hasPresenceBacklog
+        self.hasControlBacklog = hasControlBacklog
         self.groupInboxPositions = groupInboxPositions
         self.settings = settings
         self.access = access

@@ -98,6 +98,11 @@ final class SubscriptionHandler {
             if context.hasPresenceBacklog(), causesPresenceEvent(command, filter, sessionIndex) {
                 throw Refusal.loopIsBehind
             }
+            if context.hasControlBacklog(.announcements),
+                consumes || (mayBeInMemory(filter) && !context.subscriptions.isForwarded(filter))
+            {
+                throw Refusal.loopIsBehind
+            }
             if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.hasWildcard || command.filters.count > 1 { try since?.checkForSeveralTopics() }
         } catch {

@@ -125,6 +125,7 @@ package final class FrontLoop {
             receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence,
             hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true },
             hasPresenceBacklog: { services.hasPresenceBacklog },
+            hasControlBacklog: { services.hasControlBacklog(of: $0) },
             groupInboxPositions: { [port] in port.confined?.peerMessages.groupInboxPositions ?? 0..<0 })
     }
 

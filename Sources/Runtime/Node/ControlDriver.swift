@@ -1,3 +1,4 @@
+import Broker
 import Clustering
 import Logging
 import Model
@@ -70,13 +71,18 @@ package final class ControlDriver: Sendable {
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records in the inbox.
         var recordBytes = 0
+        /// The size of the other inputs.
+        var backlog: ControlBacklog
         /// When the loop last began to process the inbox.
         var lastRun: MonotonicTime
 
         /// When more than this many bytes of records are queued (1 MiB), the control loop is woken.
         static let quietByteLimit = 1 << 20
 
-        init(at now: MonotonicTime) { lastRun = now }
+        init(at now: MonotonicTime, byteLimit: Int) {
+            lastRun = now
+            backlog = ControlBacklog(limit: byteLimit)
+        }
 
         var isEmpty: Bool { inputs.isEmpty && records.isEmpty }
 
@@ -92,6 +98,7 @@ package final class ControlDriver: Sendable {
         /// Removes and returns all inputs.
         mutating func drain() -> [ControlPlane.Input] {
             append([])
+            backlog.startProcessing()
             (hasQuietSync, recordBytes) = (false, 0)
             return exchange(&inputs, with: [])
         }
@@ -141,13 +148,14 @@ package final class ControlDriver: Sendable {
         }
     }
 
+    /// - Parameter byteLimit: the limit for queued records, and for each kind of input in ``ControlBacklog``.
     package init(
         loop: any EventLoop, plane: ControlPlane, ledger: PeerLedger, clock: @escaping @Sendable () -> Now,
-        logger: Logger, recordByteLimit: Int = 64 << 20
+        logger: Logger, byteLimit: Int = 64 << 20
     ) {
         self.loop = loop
-        self.recordByteLimit = recordByteLimit
-        inbox = Mutex(Inbox(at: clock().monotonic))
+        recordByteLimit = byteLimit
+        inbox = Mutex(Inbox(at: clock().monotonic, byteLimit: byteLimit))
         core = Mutex(Core(plane: plane, ledger: ledger, clock: clock, logger: logger))
     }
 
@@ -166,6 +174,20 @@ package final class ControlDriver: Sendable {
 
     /// Whether the loop keeps up with new records. Writes must be refused while it does not.
     var hasRoom: Bool { inbox.withLock { $0.recordBytes } <= recordByteLimit }
+
+    /// Whether too many inputs of this kind wait for the loop.
+    func isFull(_ kind: ControlBacklog.Kind) -> Bool { inbox.withLock { $0.backlog.isFull(kind) } }
+
+    /// Enqueues the envelope of a message to a peer. Returns false if there is no room for it.
+    func send(_ message: PeerMessage, in envelope: Envelope) -> Bool {
+        let (isAdmitted, mustWake) = inbox.withLock { inbox -> (Bool, Bool) in
+            guard inbox.backlog.admit(message, byteCount: envelope.bytes.capacity) else { return (false, false) }
+            inbox.append([.peerMessage(envelope)])
+            return (true, inbox.requestWake())
+        }
+        if mustWake { wake() }
+        return isAdmitted
+    }
 
     /// Enqueues an input and wakes the loop. Can be called from any thread.
     package func post(_ input: ControlPlane.Input) { post([input]) }
@@ -220,9 +242,13 @@ package final class ControlDriver: Sendable {
     }
 
     /// Enqueues inputs without waking the loop. Returns whether the caller must call ``wake()``.
+    ///
+    /// Inputs that their source repeats may be dropped (``ControlBacklog``).
     package func enqueue(_ inputs: [ControlPlane.Input]) -> Bool {
         inbox.withLock { inbox in
-            inbox.append(inputs)
+            var admitted: [ControlPlane.Input] = []
+            for input in inputs where inbox.backlog.admit(input) { admitted.append(input) }
+            inbox.append(admitted)
             return inbox.requestWake()
         }
     }
@@ -353,6 +379,7 @@ package final class ControlDriver: Sendable {
             }
             core.apply(Self.merged(inputs), at: now)
         }
+        inbox.withLock { $0.backlog.finishProcessing() }
         var deadline = core.plane.nextDeadline(after: now)
         if deadline <= now {
             core.apply([.tick], at: now)

@@ -60,7 +60,14 @@ extension Engine: NodeServices {
 
     package func announce(_ changes: [PresenceChange]) { control.post(.presence(changes)) }
 
-    package var hasPresenceBacklog: Bool { loops.all.contains { $0.presence.isFull } }
+    package var hasPresenceBacklog: Bool { control.isFull(.announcements) || loops.all.contains { $0.presence.isFull } }
+
+    package func hasControlBacklog(of traffic: ControlTraffic) -> Bool {
+        switch traffic {
+        case .announcements: control.isFull(.announcements)
+        case .replies: control.isFull(.replies)
+        }
+    }
 
     package func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void) {
         control.confirmAnnouncements(loop: loop, id: allocateInterestID(), confirmed: confirmed)
@@ -74,7 +81,7 @@ extension Engine: NodeServices {
             let envelope = Envelope(
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
                 mayUseReserve: peerMessage.mayUseReserve, series: peerMessage.series, peerMessage.encoded)
-            control.post(.peerMessage(envelope))
+            if !control.send(peerMessage, in: envelope) { loops[sender]?.returnUndelivered(peerMessage) }
         }
     }
 

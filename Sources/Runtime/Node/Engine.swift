@@ -97,7 +97,7 @@ package final class Engine: Sendable {
                 members: max(1, recovered.registry.members.keys.count { $0 != run.node } + 1)))
         control = ControlDriver(
             loop: group.next(), plane: plane, ledger: PeerLedger(shared: ledger) { [log] in log.skip($0) },
-            clock: clock, logger: logger, recordByteLimit: settings.backlogBytes)
+            clock: clock, logger: logger, byteLimit: settings.backlogBytes)
         membership = MembershipDriver(alone, control: control, clock: clock)
         queues.connect(log: log, control: control)
         logMonitor.connect(control: control)

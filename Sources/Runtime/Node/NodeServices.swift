@@ -37,8 +37,11 @@ package protocol NodeServices: Sendable {
     /// typing. Every loop receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
     func announce(_ changes: [PresenceChange])
 
-    /// Whether at least one event loop of this node has too many queued presence events (``PresenceBacklog``).
+    /// Whether too many presence events wait for an event loop (``PresenceBacklog``) or for the control plane.
     var hasPresenceBacklog: Bool { get }
+
+    /// Whether too much of this traffic waits for the control plane (``ControlBacklog``).
+    func hasControlBacklog(of traffic: ControlTraffic) -> Bool
 
     /// Calls `confirmed` when every reachable member has acknowledged all earlier subscription and presence changes.
     func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void)
@@ -115,6 +118,8 @@ package protocol NodeServices: Sendable {
 extension NodeServices {
     /// By default, a node never reports a backlog of presence events.
     package var hasPresenceBacklog: Bool { false }
+
+    package func hasControlBacklog(of traffic: ControlTraffic) -> Bool { false }
 
     /// Describes one topic.
     func describe(_ topic: TopicDefinition, reply: @escaping @Sendable (Result<TopicDescription, Refusal>) -> Void) {

@@ -31,7 +31,7 @@ struct ControlDriverTests {
         let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
         let driver = ControlDriver(
             loop: group.next(), plane: plane, ledger: PeerLedger(shared: shared) { _ in }, clock: { now },
-            logger: Logger(label: "test"))
+            logger: Logger(label: "test"), byteLimit: 1 << 20)
         let (host, gate) = (RecordingHost(bus: link.bus), LinkGate())
         driver.start(host)
         driver.post(.opened(Self.peer.node, boot: Self.peer.boot, version: LaneFrame.formatVersion))
@@ -67,6 +67,22 @@ struct ControlDriverTests {
             driver.post(frame(4))
             gate.open()
             _ = try host.delivered.await("the last frame is processed") { $0.count == 4 ? $0 : nil }
+        }
+    }
+
+    @Test("drops frames while too many wait, and accepts them when the peer resends them")
+    func fullOfFrames() async throws {
+        try await withBlockedLoop { driver, host, gate in
+            // The peer repeats its first frame, because it gets no acknowledgement.
+            for _ in 0..<20 { driver.post(frame(1, size: 100_000)) }
+            driver.post(frame(2, size: 100_000))
+            let seen = LinkRecorder<[UInt8]>()
+            driver.ask({ _ in host.delivered.all }, answer: { seen.record([$0 ?? []]) })
+            gate.open()
+            let delivered = try seen.await("the queue is processed") { $0.first }
+            #expect(delivered == [1])
+            driver.post(frame(2, size: 100_000))
+            _ = try host.delivered.await("the resent frame is processed") { $0.count == 2 ? $0 : nil }
         }
     }
 
