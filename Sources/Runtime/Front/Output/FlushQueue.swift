@@ -10,7 +10,7 @@ struct FlushQueue {
 
     mutating func append(_ connection: ClientConnection) { connections.append(connection) }
 
-    /// Records that a flush is needed. Returns true if the caller must schedule it, because none is scheduled yet.
+    /// Records that a flush is needed. Returns true if the caller must schedule or run it, because none is due yet.
     mutating func requestFlush() -> Bool { !exchange(&isScheduled, with: true) }
 
     /// Records that the scheduled flush has started. Output after this call needs another flush.

@@ -58,6 +58,14 @@ extension FrontLoop {
         eventLoop.assumeIsolated().execute { self.flush() }
     }
 
+    /// Runs `body` and then flushes, unless a flush is already scheduled. This is cheaper than scheduling a task. Do
+    /// not call this method while the loop is performing an effect.
+    func flush(after body: () -> Void) {
+        let mustFlush = flushQueue.requestFlush()
+        body()
+        if mustFlush { flush() }
+    }
+
     /// Sends everything that was written in this iteration of the event loop.
     private func flush() {
         flushQueue.flushStarted()

@@ -70,6 +70,12 @@ final class BareSocket: PolledSocket {
         }
     }
 
+    /// Reads from the socket, and sends the resulting output at once. The loop is probably idle, so waiting would
+    /// rarely collect more output.
+    func readInputAlone(hasHungUp: Bool) {
+        loop.flush(after: { readInput(hasHungUp: hasHungUp) })
+    }
+
     // MARK: The end
 
     /// Sets the action to call when the connection closes, and replaces any previous action. The action is called even

@@ -12,6 +12,13 @@ protocol PolledSocket: AnyObject {
     ///
     /// - Parameter hasHungUp: whether the peer has closed its side, or the connection has failed.
     func readInput(hasHungUp: Bool)
+
+    /// Called instead of ``readInput(hasHungUp:)`` if no other socket of the poller is ready.
+    func readInputAlone(hasHungUp: Bool)
+}
+
+extension PolledSocket {
+    func readInputAlone(hasHungUp: Bool) { readInput(hasHungUp: hasHungUp) }
 }
 
 /// Watches the sockets that have no NIO channel. The poller belongs to one event loop, and closes when that loop shuts
@@ -106,8 +113,13 @@ final class SocketPoller: ChannelDuplexHandler {
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         let count = epoll_wait(epoll, events, CInt(Self.eventLimit), 0)
         for event in UnsafeBufferPointer(start: events, count: max(0, Int(count))) {
-            let socket = sockets[event.data.fd]
-            socket?.readInput(hasHungUp: event.events & ~EPOLLIN.rawValue != 0)
+            guard let socket = sockets[event.data.fd] else { continue }
+            let hasHungUp = event.events & ~EPOLLIN.rawValue != 0
+            if count == 1 {
+                socket.readInputAlone(hasHungUp: hasHungUp)
+            } else {
+                socket.readInput(hasHungUp: hasHungUp)
+            }
         }
     }
 
