@@ -68,6 +68,19 @@ struct RecordCacheTests {
         #expect(cache.count == 1 && cache.floor == 13)
         #expect(cache.record(at: 13) == nil && cache[cache.firstIndex(from: 12)].sequence == 14)
     }
+
+    @Test("drops old registry changes early, but only those before its oldest message")
+    mutating func leadingChanges() {
+        let limit = RecordCache.leadingChangeLimit
+        var cache = RecordCache(after: 10)
+        cache.append((0..<limit + 5).map { _ in author.creation() }, limit: .max)
+        #expect(cache.count == limit && cache.floor == 15)
+        let message = author.message()
+        cache.append([message], limit: .max)
+        cache.append((0..<2 * limit).map { _ in author.creation() }, limit: .max)
+        #expect(cache.count == 2 * limit + 1)
+        #expect(cache.floor == message.sequence - 1)
+    }
 }
 
 @Suite("The memory of all ring buffers")

@@ -24,6 +24,8 @@ struct RecordBuffer: Sendable {
 
     var count: Int { storage.count }
     var oldest: UInt64? { storage.first?.sequence }
+    /// Whether the oldest record is a change to the registry, and not a message.
+    var startsWithRegistryChange: Bool { !storage.isEmpty && storage[0].record.slot == .system }
 
     subscript(index: Int) -> Sequenced {
         Sequenced(sequence: storage[index].sequence, record: storage[index].record)

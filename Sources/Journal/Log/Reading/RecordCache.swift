@@ -2,6 +2,12 @@ import Model
 
 /// Keeps the newest disk records in memory, so that reads near the end of the log need no disk access.
 package struct RecordCache: Sendable {
+    /// While the cache has more records than this, it drops the registry changes that precede its oldest message.
+    ///
+    /// Clients never read registry changes from the log, and peers do so only when they are far behind. The changes
+    /// between messages must stay, because a scan relies on a cache without gaps.
+    package static let leadingChangeLimit = 1_024
+
     private var records = RecordBuffer()
     /// A local sequence number. Every record in the log after this number is also in the cache.
     package private(set) var floor: UInt64
@@ -16,12 +22,15 @@ package struct RecordCache: Sendable {
     package subscript(index: Int) -> Sequenced { records[index] }
 
     /// Adds the newest records, except those of memory topics. Drops the oldest ones while the cache is larger than
-    /// `limit` bytes, but keeps at least one.
+    /// `limit` bytes, but keeps at least one. See also ``leadingChangeLimit``.
     package mutating func append(_ batch: [Sequenced], limit: Int) {
         for index in batch.indices where !batch[index].record.isOfMemory {
             records.append(batch[index].record, sequence: batch[index].sequence)
         }
         if let dropped = records.trim(to: limit) { floor = dropped }
+        while records.count > Self.leadingChangeLimit, records.startsWithRegistryChange {
+            floor = records.removeFirst().sequence
+        }
     }
 
     /// The index of the first record whose local sequence number is at least `sequence`.
