@@ -17,7 +17,9 @@ package struct Sequencer: Sendable {
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
     private var clock: HybridClock
+    /// The last offsets of the partitions that other processes wrote: peers, and earlier runs of this node.
     private var heads: CompactDictionary<TopicGeneration, Heads>
+    private var ownOffsets = OwnOffsets()
     private var recent: MessageIDCache
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
@@ -71,7 +73,9 @@ package struct Sequencer: Sendable {
     /// Returns the last offset of each of the topic's partitions. The result is empty for an unknown topic.
     package func heads(of name: TopicName) -> Cursor {
         guard let topic = registry.topic(name) else { return Cursor() }
-        return heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
+        var cursor = heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
+        cursor.advance(Partition(origin: origin, generation: topic.generation), to: ownOffsets[topic])
+        return cursor
     }
 
     /// Returns the last offset of a partition in an in-memory topic. Returns nil if the topic is not an in-memory
@@ -79,6 +83,7 @@ package struct Sequencer: Sendable {
     package func highWatermark(of name: TopicName, _ partition: Partition) -> UInt64? {
         guard let topic = registry.topic(name), topic.durability == .memory, topic.generation == partition.generation
         else { return nil }
+        if partition.origin == origin { return ownOffsets[topic] }
         return heads[TopicGeneration(name: name, generation: topic.generation)]?[partition] ?? 0
     }
 
@@ -131,7 +136,7 @@ package struct Sequencer: Sendable {
             // as a stream. Refuse the write, because a stream cannot restrict who reads a message.
             return .failure(.topicChanged)
         }
-        let offset = heads[topicGeneration, default: Heads()].advance(partition)
+        let offset = ownOffsets.advance(topic)
         // Use the registry's spelling of the topic name. The publisher may have used an equivalent Unicode spelling.
         // That spelling has a different hash, and could put the message into the wrong `Slot`.
         let message = Message(
@@ -623,6 +628,7 @@ package struct Sequencer: Sendable {
     }
 
     private mutating func forgetEnded(_ transition: TopicTransition) {
+        ownOffsets.apply(transition)
         if let before = transition.before, before.generation != transition.after?.generation {
             let topicGeneration = TopicGeneration(name: before.name, generation: before.generation)
             heads[topicGeneration] = nil

@@ -9,7 +9,7 @@ package struct SequencerStart: Sendable {
     package var sequence: UInt64
     package var vector: VersionVector
     package var registry: Registry
-    /// The last offset of every partition, by topic and generation.
+    /// The last offset of every partition, by topic and generation. None belongs to ``origin``, whose epoch is new.
     package var heads = CompactDictionary<TopicGeneration, Heads>()
     /// The timestamp of the newest record that this node has ever written, even before a restart.
     package var time: HybridTime

@@ -58,13 +58,6 @@ package struct Heads: Sendable {
         others[index].offset = max(others[index].offset, offset)
     }
 
-    /// Advances a partition by one. Returns the new offset.
-    package mutating func advance(_ partition: Partition) -> UInt64 {
-        let next = self[partition] + 1
-        advance(partition, to: next)
-        return next
-    }
-
     /// Finds a partition's index in `others` by binary search. If the partition is missing, returns the index at which
     /// to insert it.
     private func search(_ partition: Partition) -> (index: Int, isFound: Bool) {

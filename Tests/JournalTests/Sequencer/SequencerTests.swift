@@ -79,6 +79,28 @@ struct SequencerTests {
         #expect(batch.last?.record.seen == 1)
     }
 
+    @Test("keeps a topic's offset when its settings change or another topic ends, and restarts it in a new generation")
+    func ownOffsets() throws {
+        var (sequencer, batch) = try sequencer(.memory)
+        let other = try sequencer.create(
+            TopicName("other"), kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(),
+            at: wall, into: &batch
+        ).get()
+        let otherDraft = Draft(
+            topic: other.name, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: [49])
+        #expect(sequencer.heads(of: topic).isEmpty)
+        for next in [otherDraft, draft(), draft()] { _ = sequencer.publish(next, at: wall, into: &batch) }
+        _ = try sequencer.change(topic, retention: nil, permission: .ownerOnly, at: wall, into: &batch).get()
+        _ = try sequencer.replace(other, at: wall, into: &batch).get()
+        for next in [otherDraft, draft()] { _ = sequencer.publish(next, at: wall, into: &batch) }
+        #expect(batch.compactMap(\.record.message?.offset) == [1, 1, 2, 1, 3])
+        _ = sequencer.admit(message(1, position: 0), at: wall, into: &batch)
+        let (ours, theirs) = (Partition(origin: own, generation: 1), Partition(origin: peer, generation: 1))
+        #expect(sequencer.heads(of: topic).offsets == [ours: 3, theirs: 1])
+        #expect(sequencer.highWatermark(of: topic, ours) == 3)
+    }
+
     @Test("refuses a publish to a topic nobody created")
     func unknownTopic() {
         var sequencer = Sequencer(start: SequencerStart(origin: own))
