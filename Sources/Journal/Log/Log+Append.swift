@@ -222,10 +222,10 @@ extension Log {
         guard isNew else { return }
         ringUsage.append(key, owner: owner, sequence: sequenced.sequence, change: change)
         while let oldest = ringUsage.popExcess() {
-            if topics[oldest.key]?.ring?.oldest == oldest.sequence { dropFromRing(oldest.key) }
+            if let topic = topics.topic(startingWith: oldest) { dropFromRing(topic) }
         }
         if ringUsage.isMostlyDropped {
-            ringUsage.removeDropped { [topics] in topics.ring(of: $0.key, holds: $0.sequence) }
+            ringUsage.removeDropped { [topics] in topics.topic(holding: $0) != nil }
         }
     }
 

@@ -27,6 +27,11 @@ package struct CompactDictionary<Key: Hashable, Value> {
         positions.position(hash: Self.hash(of: key)) { storedKeys[$0] == key }
     }
 
+    /// Finds an entry by the `hashValue` of its key. Keys can share a hash, so `isMatch` must recognize the value.
+    @inlinable package func key(withHash hash: Int, where isMatch: (Value) -> Bool) -> Key? {
+        positions.position(hash: UInt32(truncatingIfNeeded: hash)) { isMatch(storedValues[$0]!) }.map { storedKeys[$0] }
+    }
+
     @inlinable package func key(at index: Int) -> Key { storedKeys[index] }
 
     @inlinable package subscript(valueAt index: Int) -> Value {

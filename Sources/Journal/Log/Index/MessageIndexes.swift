@@ -80,10 +80,16 @@ package struct MessageIndexes: Sequence, Sendable {
     /// faster than getting the topic's index.
     func singleMessage(of key: TopicGeneration) -> (time: HybridTime, size: Int)? { singles[key]?.timeAndSize }
 
-    /// Whether a topic's ring buffer holds the record with this local sequence number. Does not expand a compact index.
-    func ring(of key: TopicGeneration, holds sequence: UInt64) -> Bool {
-        if let only = singles[key]?.sequenceInRing { return only == sequence }
-        return full[key]?.ring?.record(at: sequence) != nil
+    /// The topic whose ring buffer holds a message; nil if the message was dropped. Does not expand a compact index.
+    func topic(holding arrival: RingUsage.Arrival) -> TopicGeneration? {
+        full.key(withHash: arrival.topicHash) { $0.ring?.record(at: arrival.sequence) != nil }
+            ?? singles.key(withHash: arrival.topicHash) { $0.sequenceInRing == arrival.sequence }
+    }
+
+    /// Like ``topic(holding:)``, but the message must be the oldest in the ring buffer.
+    func topic(startingWith arrival: RingUsage.Arrival) -> TopicGeneration? {
+        full.key(withHash: arrival.topicHash) { $0.ring?.oldest == arrival.sequence }
+            ?? singles.key(withHash: arrival.topicHash) { $0.sequenceInRing == arrival.sequence }
     }
 
     /// Whether a topic has a ring buffer. Does not expand a compact index.

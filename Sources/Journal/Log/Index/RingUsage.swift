@@ -13,7 +13,9 @@ import Model
 package struct RingUsage: Sendable {
     /// Identifies a message that was added to a ring buffer. The ring buffer may have dropped the message by now.
     package struct Arrival: Sendable, Equatable {
-        package let key: TopicGeneration
+        /// The `hashValue` of the message's ``TopicGeneration``. It is smaller than the name, and together with the
+        /// sequence number it is enough to find the topic.
+        package let topicHash: Int
         package let sequence: UInt64
     }
 
@@ -63,7 +65,7 @@ package struct RingUsage: Sendable {
     /// - Parameter change: the net change in the size of the topic's ring buffer, in bytes. It is negative if the ring
     ///   buffer dropped more bytes than the new message added.
     package mutating func append(_ key: TopicGeneration, owner: String, sequence: UInt64, change: Int) {
-        let arrival = Arrival(key: key, sequence: sequence)
+        let arrival = Arrival(topicHash: key.hashValue, sequence: sequence)
         bytes += change
         listedCount += 1
         if order.last?.owner.hasSameBytes(as: owner) == true {
