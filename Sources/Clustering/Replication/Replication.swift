@@ -14,6 +14,9 @@ package struct Replication {
     private(set) var tail: RecordTail
     var encodedRecords = EncodedRecords()
     private(set) var publishedTopics = PublishedTopics()
+    /// Whether this node started as a cluster of one, and no peer has connected since. To save memory, such a node
+    /// keeps only a short `tail`, and does not add its messages to `publishedTopics`.
+    private var isStandalone: Bool
     var pulls = RecordPulls()
     var repairs = RepairRequests()
     var interests = InterestAnnouncements()
@@ -42,7 +45,9 @@ package struct Replication {
         self.settings = settings
         self.own = own
         syncedRecords = SyncedRecords(vector, through: sequence)
-        tail = RecordTail(limit: settings.tailBytes, coveredFrom: sequence + 1, positions: vector.positions(of: own))
+        isStandalone = max(members, settings.minimumMembers) <= 1
+        let tailBytes = isStandalone ? settings.standaloneTailBytes : settings.tailBytes
+        tail = RecordTail(limit: tailBytes, coveredFrom: sequence + 1, positions: vector.positions(of: own))
         gaps = MemoryGaps(settings)
         presence = PresenceAnnouncements(node: own.node)
         replicated = ReplicatedCount(
@@ -59,6 +64,11 @@ package struct Replication {
         _ peer: NodeID, boot: Boot, version: UInt8 = LaneFrame.formatVersion, in turn: inout ReplicationTurn
     ) {
         guard !departed.contains(peer) else { return }
+        if isStandalone {
+            isStandalone = false
+            tail.limit = settings.tailBytes
+            publishedTopics = PublishedTopics(allIn: turn.ledger.registry)
+        }
         let index = lanes.indices.first { lanes[$0].peer >= peer } ?? lanes.endIndex
         let isMet = index < lanes.endIndex && lanes[index].peer == peer
         if isMet, lanes[index].boot == boot { return }
@@ -139,7 +149,7 @@ package struct Replication {
             }
             guard batch[index].record.origin == own else { continue }
             tail.append(batch[index])
-            publishedTopics.published(batch[index].record)
+            if !isStandalone { publishedTopics.published(batch[index].record) }
         }
         if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }
     }

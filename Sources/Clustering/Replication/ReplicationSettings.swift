@@ -18,6 +18,8 @@ package struct ReplicationSettings: Sendable {
     /// served from it instead of from the log. The encoded form of the last few records takes up to
     /// ``EncodedRecords/byteLimit`` on top of this.
     package var tailBytes = 8 * 1_024 * 1_024
+    /// Replaces ``tailBytes`` on a single node until its first peer connects. Older records come from the log.
+    var standaloneTailBytes: Int { min(tailBytes, 256 * 1_024) }
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
     /// How often this node sends a heartbeat (pulse) to each peer.

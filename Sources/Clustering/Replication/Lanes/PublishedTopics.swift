@@ -1,7 +1,8 @@
 import Model
 
 /// The memory topics that this process has published to, in the order in which it first published to them. This node
-/// uses the list to tell peers the latest offsets of these topics.
+/// uses the list to tell peers the latest offsets of these topics. On a node that started alone, the list also has all
+/// other memory topics that existed when the first peer connected.
 ///
 /// The list can be read in several steps, even if topics are added or deleted in between. Its size is bounded by the
 /// maximum number of topics.
@@ -14,6 +15,11 @@ package struct PublishedTopics {
     private var lastNumber: UInt64 = 0
 
     package init() {}
+
+    /// Lists all memory topics of a registry, for a process that has not tracked which of them it has published to.
+    init(allIn registry: Registry) {
+        for entry in registry.entries where entry.live?.durability == .memory { insert(entry.name) }
+    }
 
     /// If `record` is this process's first message in a memory topic, adds that topic to the list.
     package mutating func published(_ record: Record) {

@@ -14,7 +14,8 @@ package struct RecordTail {
 
     private var records = Deque<Entry>()
     private var bytes = 0
-    private let limit: Int
+    /// The size limit in bytes. A change takes effect with the next record.
+    var limit: Int
     /// How many old records have been removed so far. This is also the index of the oldest record that is still in
     /// memory.
     package private(set) var base = 0
