@@ -14,7 +14,7 @@ WARM_UP = 40_000
 MEASURED = 80_000
 # The limits per topic. They allow for the hash tables, which double during the measurement. A memory topic also holds
 # its message.
-BYTES_EACH = {"disk": 520, "memory": 880}
+BYTES_EACH = {"disk": 435, "memory": 620}
 
 
 def add_topics(wire, numbers, durability):
