@@ -40,12 +40,15 @@ struct DeadlineQueue<Element: Hashable> {
     /// due. This guarantees that the caller's loop ends.
     mutating func removeDue(at now: MonotonicTime) -> [Element] {
         var due: [Element] = []
-        while let first = heap.first, first.time <= now {
-            heapIndexes[first.element] = nil
-            remove(at: 0)
-            due.append(first.element)
-        }
+        while let element = removeFirst(dueAt: now) { due.append(element) }
         return due
+    }
+
+    /// Removes and returns the earliest element, if it is due.
+    mutating func removeFirst(dueAt now: MonotonicTime) -> Element? {
+        guard let first = heap.first, first.time <= now else { return nil }
+        cancel(first.element)
+        return first.element
     }
 
     /// Removes an entry and moves the last entry of the heap into the free position.
@@ -89,4 +92,27 @@ struct DeadlineQueue<Element: Hashable> {
     private static func precedes(_ left: Entry, _ right: Entry) -> Bool {
         (left.time, left.number) < (right.time, right.number)
     }
+}
+
+/// At most one deadline for each connection.
+///
+/// Other modules use this type instead of ``DeadlineQueue``, because they cannot specialize its generic code.
+package struct ConnectionDeadlines {
+    private var queue = DeadlineQueue<ConnectionID>()
+
+    package init() {}
+
+    /// The earliest deadline; the distant future if there is none.
+    package var next: MonotonicTime { queue.next }
+
+    /// Sets or replaces the deadline of a connection.
+    package mutating func schedule(_ connection: ConnectionID, at time: MonotonicTime) {
+        queue.schedule(connection, at: time)
+    }
+
+    /// Removes the deadline of a connection, if it has one.
+    package mutating func cancel(_ connection: ConnectionID) { queue.cancel(connection) }
+
+    /// Removes the earliest deadline if it is due, and returns its connection.
+    package mutating func removeFirst(dueAt now: MonotonicTime) -> ConnectionID? { queue.removeFirst(dueAt: now) }
 }

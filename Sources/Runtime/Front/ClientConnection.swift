@@ -220,6 +220,9 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         }
     }
 
+    /// Called when the timer that the protocol adapter has set expires. See ``DialectTimers``.
+    func performDueSteps() {}
+
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
         // The error is a connection reset or an invalid TLS record. Either way, nothing can be sent to the client.
         recordEnd(because: "the connection was reset")

@@ -44,8 +44,6 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private var arrival = UInt64.max
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
-    /// Timer for steps that the protocol adapter has scheduled.
-    private var dueTimer: DueTimer?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
     private var pendingLogin: PendingLogin?
@@ -67,7 +65,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Ends the session, unless some of the client's requests are still postponed. In that case, ``runTurn()`` calls
     /// this method again after those requests have run.
     override func disconnected() {
-        dueTimer?.cancel()
+        if let connection { loop.dialectTimers.cancel(connection) }
         if !loop.isStopping { submitFinalRequests() }
         guard !input.hasPostponedRequests else { return scheduleTurn() }
         pendingLogin?.isAbandoned.store(true, ordering: .relaxed)
@@ -398,10 +396,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             if isReading { input.endPause(for: .dialect) } else { input.pause(for: .dialect) }
             setReading(mayRead)
         case .updateEncoding: form = loop.encoder.index(of: form, with: dialect.encoding)
-        case .wake(let delay):
-            dueTimer?.cancel()
-            dueTimer = DueTimer(
-                loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) { self.performDueSteps() })
+        case .wake(let delay): loop.dialectTimers.wake(connection, after: delay)
         case .yield:
             submit(&requests, mayPostpone: true)
             continueDialectWhileTimeIsLeft()
@@ -444,10 +439,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         return hasWork
     }
 
-    private func performDueSteps() {
-        dueTimer = nil
-        performUnrequested(dialect.stepsWhenDue())
-    }
+    override func performDueSteps() { performUnrequested(dialect.stepsWhenDue()) }
 
     override var branchConnections: [ConnectionID] { branches?.connections ?? [] }
 

@@ -47,6 +47,7 @@ package final class FrontLoop {
     let sessionlessChannels = SessionlessChannels()
     let lingering: LingeringSockets
     let headTimeouts: HeadTimeouts
+    let dialectTimers: DialectTimers
     let handshakes: HandshakeScheduler
     let input: InputScheduler
     /// The arrays into which this loop's WebSocket connections decode their input.
@@ -106,6 +107,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
+        dialectTimers = DialectTimers(on: port)
         lingering = LingeringSockets(
             on: eventLoop, countLimit: settings.output.lingeringSockets / start.location.loops,
             byteLimit: settings.output.lingeringBytes / start.location.loops)

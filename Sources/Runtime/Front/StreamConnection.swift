@@ -22,8 +22,6 @@ final class StreamConnection: ClientConnection {
     private let refusalFields: [String]
     /// How many heartbeats in a row were skipped because the connection was congested.
     private var stalledHeartbeats = 0
-    /// Timer for steps that the protocol adapter has scheduled.
-    private var dueTimer: DueTimer?
     private weak var postponed: PostponedRequests?
 
     /// - Parameter fields: additional HTTP header lines. They are sent with both successful and error responses.
@@ -44,7 +42,7 @@ final class StreamConnection: ClientConnection {
     }
 
     override func disconnected() {
-        dueTimer?.cancel()
+        if let connection { loop.dialectTimers.cancel(connection) }
         super.disconnected()
     }
 
@@ -107,16 +105,13 @@ final class StreamConnection: ClientConnection {
             case .request(let request) where stream.isRevocation(request): revoke(with: request)
             case .request(let request): if postponed?.append(request) != true { submit([request], of: connection) }
             case .close(let code, let reason): close(code: code, reason)
-            case .wake(let delay):
-                dueTimer?.cancel()
-                dueTimer = DueTimer(
-                    loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) {
-                        self.perform(self.stream.stepsWhenDue())
-                    })
+            case .wake(let delay): loop.dialectTimers.wake(connection, after: delay)
             default: preconditionFailure("a stream has no branches, binary messages or input")
             }
         }
     }
+
+    override func performDueSteps() { perform(stream.stepsWhenDue()) }
 
     private func writeOrHold(_ text: [UInt8]) {
         if head == nil { write(WireBytes(text)) } else { held.append(text) }
