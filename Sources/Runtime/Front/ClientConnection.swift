@@ -27,8 +27,6 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     var form: WireForm.Index
     let loop: FrontLoop
     let dialect: any Dialect
-    /// The client's address, if known.
-    let address: NetworkAddress?
     /// Swift's exclusivity checks are off, because each write would need several of them. Accesses never overlap: no
     /// code calls back into the connection while it is accessing this property.
     @exclusivity(unchecked) var outbound = Outbound(descriptor: nil)
@@ -38,18 +36,24 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// The number of presence and typing events written since the connection became congested. The node assumes that
     /// the client has not read them.
     var unreadPresenceEvents = 0
-    var stage = ConnectionStage.open
     /// How many messages per second the client sends.
     var messageRate: MessageRate
     /// Gives access to the client's socket; nil once the socket has closed. The session can outlive the socket for a
     /// short time: see ``hasPostponedWork``.
     private(set) var transport: Transport?
     private(set) var connection: ConnectionID?
+    /// The client's address, if known.
+    let address: NetworkAddress?
+    // Keep the small properties together. Padding would push the object into the allocator's next size class.
+    var stage = ConnectionStage.open
     private(set) var isCongested = false
     /// Whether the client is being moved to another node. If so, the node no longer reads from the client.
     private(set) var isMoving = false
     /// Whether the client is the admin console. Consoles stay connected when an operator drains the node.
     var isConsole = false
+    /// Whether the node holds back all output, even the upgrade response, until the client's initial subscriptions are
+    /// active. Without this delay, the client would consider itself connected too early, and could miss messages.
+    private(set) var isOutputHeld = false
     /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
     /// While this permit is held, the connection counts towards the connection limits. Nil if the connection's
@@ -58,9 +62,6 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private var closeTimer: DueTimer?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether the node holds back all output, even the upgrade response, until the client's initial subscriptions are
-    /// active. Without this delay, the client would consider itself connected too early, and could miss messages.
-    private(set) var isOutputHeld = false
 
     init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
         self.dialect = dialect

@@ -35,8 +35,6 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The protocol adapter as a ``TranslatingDialect``; nil if it is not one. Calling the adapter through this
     /// interface is faster, because the results are not wrapped in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
-    /// The negotiated compression window; nil for no compression.
-    let window: DeflateWindow?
     private var input = Input()
     /// The sequence number of the log's newest record at the time when the postponed requests arrived. The requests may
     /// have to wait until this record is delivered, but never for later records. See
@@ -45,11 +43,13 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
-    private var loginToken: String?
+    @Indirect private var loginToken: String?
     private var pendingLogin: PendingLogin?
     /// Whether the protocol adapter's remaining work (``DialectStep/yield``) is paused until the client reads the
     /// queued replies.
     private var isDialectWaitingForRoom = false
+    /// The negotiated compression window; nil for no compression.
+    let window: DeflateWindow?
     /// How long the node pauses decoding a client's input after many messages that give the broker no work, such as
     /// pings (``NoOpMessages``).
     private static let restTime = TimeAmount.milliseconds(2)

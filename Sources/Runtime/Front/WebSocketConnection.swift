@@ -7,9 +7,6 @@ import WebSocket
 /// A client's WebSocket connection.
 final class WebSocketConnection: DuplexConnection {
     private var assembler: MessageAssembler
-    /// Whether the client still has to authenticate. While this is true, the node accepts only short messages, and
-    /// processes only the authentication message.
-    private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
     /// The payload of the latest ping that arrived while the connection was congested. The pong is sent when the
@@ -17,6 +14,9 @@ final class WebSocketConnection: DuplexConnection {
     private var waitingPing: [UInt8]?
     /// How many pings the node has sent since it last received anything from the client.
     private var unansweredPings = 0
+    /// Whether the client still has to authenticate. While this is true, the node accepts only short messages, and
+    /// processes only the authentication message.
+    private var isUnauthenticated: Bool
     /// - Parameter deflate: the compression parameters from the upgrade response.
     init(dialect: any Dialect, loop: FrontLoop, deflate: DeflateAgreement?, opening: ClientOpening) {
         isUnauthenticated = opening.principal == nil
