@@ -11,7 +11,7 @@ package final class Consumer {
         case claiming
         /// The consumer directory has allowed this connection to open the consumer. The consumer waits until that
         /// decision is replicated, and then searches for topics in which it has unread messages.
-        case resuming(OpenedConsumer)
+        indirect case resuming(OpenedConsumer)
         case open
     }
 
@@ -19,19 +19,22 @@ package final class Consumer {
     /// Identifies the consumer. The key can change only while the consumer is being opened (`claiming`). At that stage,
     /// the consumer directory may redirect the client to a different consumer.
     var key: ConsumerKey
-    /// The client's connection and its `open` request; nil for a *dispatcher*. A dispatcher is an internal consumer
-    /// that reads messages for a ``ConsumerGroup`` and assigns them to the group's members.
-    let client: (connection: ConnectionID, request: RequestReference)?
-    let options: ConsumerOptions
+    /// The ``ConsumerOptions`` that still matter once the consumer is open.
+    let options: (ackTimeout: Duration?, queuesUnacknowledged: Bool, guaranteeHeader: String?)
+    /// The client's `open` request; nil once the consumer is open, and for a dispatcher.
+    @Indirect var openRequest: RequestReference?
     var stage = Stage.claiming
-    /// Whether the client has withdrawn its will message. If so, the will is never published, no matter how the
-    /// consumer is closed.
-    var isWillDiscarded = false
-    var subscriptions = ConsumerSubscriptions()
+    private var boxedSubscriptions = Consumer.noSubscriptions
     var reader: ConsumerReader
     var window: DeliveryWindow
     var timeoutBarrier = TimeoutBarrier()
     var saves: ConsumerSaves
+    /// Whether the client has withdrawn its will message. If so, the will is never published, no matter how the
+    /// consumer is closed.
+    var isWillDiscarded = false
+    /// The client's connection; nil for a *dispatcher*. A dispatcher is an internal consumer that reads messages for a
+    /// ``ConsumerGroup`` and assigns them to the group's members.
+    let connection: ConnectionID?
     /// The remaining work of the commands `open`, `subscribe` and `unsubscribe`, as a queue of steps.
     var steps = Deque<ConsumerStep>()
     /// Opaque data that the client's protocol (such as MQTT) stores with the consumer.
@@ -44,12 +47,23 @@ package final class Consumer {
 
     package init(
         _ key: ConsumerKey, at address: ConsumerAddress, options: ConsumerOptions,
-        client: (ConnectionID, RequestReference)?
+        client: (connection: ConnectionID, request: RequestReference)?
     ) {
-        (self.key, self.address, self.options, self.client) = (key, address, options, client)
+        (self.key, self.address, connection) = (key, address, client?.connection)
+        self.options = (options.ackTimeout, options.queuesUnacknowledged, options.guaranteeHeader)
         reader = ConsumerReader(keepsCursors: options.expiry > .zero)
         window = DeliveryWindow(size: options.window, of: key)
         saves = ConsumerSaves(of: address.id, isEnabled: options.expiry > .zero)
+        openRequest = client?.request
+    }
+
+    /// Shared by the consumers that have never subscribed. An MQTT client with a clean session needs no consumer
+    /// subscriptions for QoS 0.
+    private static let noSubscriptions = Boxed(ConsumerSubscriptions())
+
+    var subscriptions: ConsumerSubscriptions {
+        @inline(__always) get { boxedSubscriptions.value }
+        @inline(__always) _modify { yield &boxedSubscriptions.value }
     }
 
     package var id: ConsumerID { address.id }
@@ -109,7 +123,7 @@ package final class Consumer {
     }
 
     /// The session that holds the consumer; nil for a group's dispatcher.
-    func session(in sessions: Sessions) -> SessionIndex? { client.flatMap { sessions.index(of: $0.connection) } }
+    func session(in sessions: Sessions) -> SessionIndex? { connection.flatMap { sessions.index(of: $0) } }
 
     /// Schedules another attempt to send or read.
     func retry(after delay: Duration, _ turn: inout Turn) {
@@ -118,7 +132,7 @@ package final class Consumer {
 
     /// Sends a notice to the consumer's client, if it has one.
     func notify(_ notice: Notice, _ turn: inout Turn) {
-        if let connection = client?.connection { turn.emit(.notify(connection, notice)) }
+        if let connection { turn.emit(.notify(connection, notice)) }
     }
 }
 

@@ -233,7 +233,7 @@ final class ConsumerHandler {
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
         let dispatcher = Consumer(key, at: consumerLifecycle.newConsumerAddress(&turn), options: options, client: nil)
         let admin = consumers.groups[key]?.principal(where: context.access.isAdmin)
-        consumerLifecycle.claim(dispatcher, for: admin ?? oldest.principal, will: nil, &turn)
+        consumerLifecycle.claim(dispatcher, options, for: admin ?? oldest.principal, will: nil, &turn)
         memoryLimiter.assignMemory(of: dispatcher)
     }
 

@@ -43,15 +43,15 @@ final class ConsumerLifecycle {
         }
         try ConsumerLimits.checkSize(
             options.name.utf8.count, of: "the consumer's name", in: 1...ConsumerLimits.nameBytes)
-        var (options, will) = (options, StoredWill?.none)
-        if let wanted = options.will.take() { will = try prepare(wanted, sessionIndex, &turn) }
+        var will: StoredWill?
+        if let wanted = options.will { will = try prepare(wanted, sessionIndex, &turn) }
         let consumer = Consumer(
             .exclusive(user: Array(principal.user.utf8), name: Array(options.name.utf8)), at: newConsumerAddress(&turn),
             options: options, client: (connection, reference))
         consumer.sessions = [context.sessions[sessionIndex].name]
         consumer.reportedPrincipal = principal
         context.sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes)
-        claim(consumer, for: principal, will: will, &turn)
+        claim(consumer, options, for: principal, will: will, &turn)
     }
 
     func newConsumerAddress(_ turn: inout Turn) -> ConsumerAddress {
@@ -59,11 +59,14 @@ final class ConsumerLifecycle {
     }
 
     /// Asks the directory to open a consumer.
-    func claim(_ consumer: Consumer, for principal: Principal, will: StoredWill?, _ turn: inout Turn) {
+    func claim(
+        _ consumer: Consumer, _ options: ConsumerOptions, for principal: Principal, will: StoredWill?,
+        _ turn: inout Turn
+    ) {
         consumers.insert(consumer)
         let request = DirectoryMessage.OpenRequest(
             address: consumer.address, account: principal.user, isAdmin: context.access.isAdmin(principal),
-            resumes: consumer.options.resumes, expiry: consumer.options.expiry, will: will,
+            resumes: options.resumes, expiry: options.expiry, will: will,
             rights: consumer.key.isGroup ? nil : ConsumerRights(of: principal))
         turn.send(.open(consumer.key, request), toDirectoryOf: context.location.origin)
     }
@@ -133,15 +136,15 @@ final class ConsumerLifecycle {
         because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
         _ turn: inout Turn
     ) {
-        if consumer.client != nil { startPendingSubscriptions(consumer, &turn) }
+        if consumer.connection != nil { startPendingSubscriptions(consumer, &turn) }
         let snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
         let keepsWill = keepsWill && consumer.isOpen && !consumer.isWillDiscarded
         turn.send(
             .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill),
             toDirectoryOf: context.location.origin)
-        if let refusal, let client = consumer.client {
+        if let refusal {
             let pending = consumer.saves.requests + consumer.steps.compactMap(\.request)
-            refuse(consumer.isOpen ? pending : [client.request], of: consumer, because: refusal, &turn)
+            refuse(consumer.openRequest.map { [$0] } ?? pending, of: consumer, because: refusal, &turn)
         }
         for id in Array(consumer.subscriptions.ids) { removeSubscription(id, of: consumer, &turn) }
         consumer.reader.stop(&context.topics)
@@ -158,7 +161,7 @@ final class ConsumerLifecycle {
     private func refuse(
         _ requests: [RequestReference], of consumer: Consumer, because refusal: Refusal, _ turn: inout Turn
     ) {
-        guard let connection = consumer.client?.connection else { return }
+        guard let connection = consumer.connection else { return }
         for request in requests {
             context.sessions.completeConsumerReply(of: connection)
             turn.refuse(refusal, connection, request)
@@ -229,7 +232,7 @@ final class ConsumerLifecycle {
     /// Restores the subscriptions of a consumer that is being opened. Call this method only after the consumer's new
     /// owner has been saved and replicated.
     private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
-        if consumer.client != nil, context.hasControlBacklog(.announcements),
+        if consumer.connection != nil, context.hasControlBacklog(.announcements),
             opened.subscriptions.contains(where: { needsAnnouncement($0.id) })
         {
             return close(consumer, because: .loopIsBehind, &turn)
@@ -396,7 +399,7 @@ final class ConsumerLifecycle {
         // The queued deliveries are about to be sent, but the saved state of the consumer lists them as "not yet sent".
         // So arrange to save the consumer again.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
-        if let client = consumer.client { saver.run(.reply(.opened(opened), client.request), consumer, &turn) }
+        if let request = consumer.openRequest.take() { saver.run(.reply(.opened(opened), request), consumer, &turn) }
         consumerSender.serve(consumer, &turn)
     }
 

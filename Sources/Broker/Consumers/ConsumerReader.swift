@@ -32,8 +32,8 @@ package struct ConsumerReader {
     /// The topics to read, in order.
     private var turns = ArrivalList<TopicName>()
     /// The topics that a group is not reading at the moment, because no member can accept messages from them.
-    private var parked = ArrivalList<TopicName>()
-    private var running: (id: ReadID, purpose: Purpose)?
+    @Indirect private var parked: ArrivalList<TopicName>?
+    @Indirect private var running: (id: ReadID, purpose: Purpose)?
     /// After a consumer moves to this node, some of its messages may not have been replicated here yet. The consumer
     /// waits for them until this time.
     private(set) var waitsUntil = MonotonicTime.zero
@@ -104,12 +104,11 @@ package struct ConsumerReader {
     }
 
     mutating func unpark(_ topic: TopicName) {
-        if parked.remove(topic) { turns.append(topic) }
+        if parked?.remove(topic) == true { turns.append(topic) }
     }
 
     package mutating func unparkAll() {
-        for topic in parked { turns.append(topic) }
-        parked = ArrivalList()
+        for topic in parked.take() ?? ArrivalList() { turns.append(topic) }
     }
 
     /// Finishes catching up in a topic, provided that the rest of the backlog is in memory.
@@ -180,6 +179,6 @@ package struct ConsumerReader {
         if let topic = topics.index(of: name), backlog.isBuffered(in: topics[topic]) { topics.removeReader(of: topic) }
         if case .backlog(name)? = running?.purpose { running = nil }
         turns.remove(name)
-        parked.remove(name)
+        parked?.remove(name)
     }
 }

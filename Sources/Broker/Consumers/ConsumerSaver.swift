@@ -20,7 +20,7 @@ final class ConsumerSaver {
     func run(_ action: ConsumerSaves.Action, _ consumer: Consumer, _ turn: inout Turn) {
         switch action {
         case .reply(let reply, let reference):
-            guard let connection = consumer.client?.connection else { return }
+            guard let connection = consumer.connection else { return }
             context.sessions.completeConsumerReply(of: connection)
             turn.answer(.consumer(reply), connection, reference)
         case .send(let serial): consumer.window.markSaved(through: serial)

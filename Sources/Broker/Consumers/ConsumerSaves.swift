@@ -21,7 +21,6 @@ package struct ConsumerSaves {
     /// Without this delay, many tiny requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
-    let isEnabled: Bool
     private let id: ConsumerID
     private var dueAt = MonotonicTime.distantFuture
     private var waiting: [Action] = []
@@ -29,6 +28,7 @@ package struct ConsumerSaves {
     private var inFlight: [Action]?
     private var lastSize = 0
     private var earliest = MonotonicTime.zero
+    let isEnabled: Bool
 
     package init(of id: ConsumerID, isEnabled: Bool) { (self.id, self.isEnabled) = (id, isEnabled) }
 

@@ -36,8 +36,8 @@ package final class Consumers {
     package func insert(_ consumer: Consumer) {
         all[consumer.id] = consumer
         noteChange()
-        if let client = consumer.client {
-            ofConnections[client.connection] = consumer
+        if let connection = consumer.connection {
+            ofConnections[connection] = consumer
         } else {
             groups[consumer.key]?.dispatcherOpened(consumer.id)
         }
@@ -50,7 +50,7 @@ package final class Consumers {
     package func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         noteChange()
-        if let client = consumer.client { ofConnections[client.connection] = nil }
+        if let connection = consumer.connection { ofConnections[connection] = nil }
         groupMemory.remove(consumer.id)
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
     }

@@ -22,7 +22,7 @@ package struct DeliveryWindow {
     private(set) var loadedBytes = 0
     /// How many deliveries and bytes each user has in flight. Nil unless this consumer hands out the messages of a
     /// group.
-    private var shares: UserShares?
+    @Indirect private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
     private var aside = SetAsideDeliveries()
     /// How many of the deliveries come from groups.

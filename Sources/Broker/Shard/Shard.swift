@@ -180,7 +180,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// the client disconnects.
     package func connection(awaiting id: ReadID) -> ConnectionID? {
         guard case .consumer(let consumer) = agenda.purpose(of: id) else { return agenda.connection(awaiting: id) }
-        return consumers[consumer]?.client?.connection
+        return consumers[consumer]?.connection
     }
 
     /// Returns the main session of the connection that a session belongs to.

@@ -119,7 +119,7 @@ package final class ShardContext {
     /// The session of the client that has opened a consumer. Returns nil for a dispatcher, which is an internal
     /// consumer that has no client.
     func session(of consumer: Consumer) -> SessionIndex? {
-        consumer.client.flatMap { sessions.index(of: $0.connection) }
+        consumer.connection.flatMap { sessions.index(of: $0) }
     }
 
     /// The newest deleted generation of a topic; 0 if none is known. A topic gets a new generation each time it is

@@ -37,7 +37,7 @@ package struct ConsumerDirectory {
     private var table: ConsumerTable
     private var loader: ConsumerTableLoader
     private var peers = Peers()
-    private var holders: [ConsumerKey: Holder] = [:]
+    private var holders = CompactDictionary<ConsumerKey, Holder>()
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
     private var claimClock = ClaimClock()
     /// Other nodes' inquiries about consumers. An inquiry waits here while the table `$consumers` is loading, or while
@@ -144,7 +144,7 @@ package struct ConsumerDirectory {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
         else { return }
-        holders[existing: key].record.rights = rights
+        holders[key]?.record.rights = rights
     }
 
     /// The consumer's record as far as this node knows; nil if the consumer does not exist or has ended.

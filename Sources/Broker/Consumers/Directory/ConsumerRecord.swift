@@ -8,7 +8,7 @@ package enum ConsumerKey: Hashable, Sendable {
     case exclusive(user: [UInt8], name: [UInt8])
     /// A consumer that works for a group. It reads the topics that match the filter, and hands their messages to the
     /// group's members.
-    case group(TopicFilter, name: [UInt8])
+    indirect case group(TopicFilter, name: [UInt8])
 
     /// Creates the key of the group that a subscription belongs to. Returns nil if the subscription is not in a group.
     init?(groupOf id: ConsumerSubscription.ID) {
@@ -64,7 +64,7 @@ package struct ConsumerRecord: Sendable {
     /// When `status` last changed.
     var since: WallTime
     var expiry: Duration
-    var will: StoredWill?
+    @Indirect var will: StoredWill?
     var snapshot = ConsumerSnapshot()
     /// The access rights of the last client that opened the consumer. Nil for a consumer group, and nil if an older
     /// version of Roost wrote the record.

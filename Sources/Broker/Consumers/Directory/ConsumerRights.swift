@@ -65,7 +65,7 @@ package struct ConsumerRights: Equatable, Sendable {
 
 extension ConsumerRights {
     init(of principal: Principal) {
-        var writer = ByteWriter()
+        var writer = ByteWriter(reservingCapacity: 0)
         for filters in principal.narrowing.map({ [$0.read, $0.write, $0.consume] }) ?? [] {
             // Sort the filters, because an identity provider may list them in a different order in each token.
             writer.list(filters.sorted()) { $0.string($1.text) }

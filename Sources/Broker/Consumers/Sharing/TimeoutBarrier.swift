@@ -9,7 +9,7 @@ import Model
 struct TimeoutBarrier {
     /// Set while a timeout is postponed. `since` is when the timeout was noticed. `inboxEnd` is the end position of the
     /// inbox at that time. The timeout takes effect once the loop has processed the inbox up to that position.
-    private var waiting: (since: MonotonicTime, inboxEnd: Int)?
+    @Indirect private var waiting: (since: MonotonicTime, inboxEnd: Int)?
 
     /// Returns the time to compare ack deadlines with, in order to find overdue deliveries. Returns nil while earlier
     /// messages are still in the inbox; the caller must then ask again later.
