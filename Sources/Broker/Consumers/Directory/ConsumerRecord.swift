@@ -16,6 +16,19 @@ package enum ConsumerKey: Hashable, Sendable {
         self = .group(id.filter, name: Array(name.utf8))
     }
 
+    /// Hashes each name in one piece. The synthesized method would hash it byte by byte.
+    package func hash(into hasher: inout Hasher) {
+        switch self {
+        case .exclusive(let user, let name):
+            hasher.combine(user.count)
+            user.withUnsafeBytes { hasher.combine(bytes: $0) }
+            name.withUnsafeBytes { hasher.combine(bytes: $0) }
+        case .group(let filter, let name):
+            hasher.combine(filter)
+            name.withUnsafeBytes { hasher.combine(bytes: $0) }
+        }
+    }
+
     var isGroup: Bool { if case .group = self { true } else { false } }
 
     var isWildcardGroup: Bool { if case .group(let filter, _) = self { filter.exact == nil } else { false } }

@@ -57,8 +57,14 @@ package struct ConsumerRights: Equatable, Sendable {
         // This byte never occurs in UTF-8. So the name built below cannot equal a name that a client has chosen.
         let separator: UInt8 = 0xFF
         guard case .exclusive(let user, let name) = key, !name.contains(separator) else { return nil }
-        return .exclusive(user: user, name: name + [separator] + base64URLEncode(sha256(encoded)).utf8.prefix(22))
+        let digest = encoded.isEmpty ? Self.digestWithoutClaim : Self.digest(of: encoded)
+        return .exclusive(user: user, name: name + [separator] + digest)
     }
+
+    /// Most tokens have no `topics` claim, and the digest is needed whenever a consumer opens.
+    private static let digestWithoutClaim = digest(of: [])
+
+    private static func digest(of claim: [UInt8]) -> [UInt8] { Array(base64URLEncode(sha256(claim)).utf8.prefix(22)) }
 }
 
 // MARK: Encoding
