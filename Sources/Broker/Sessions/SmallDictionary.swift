@@ -4,13 +4,16 @@ import Model
 ///
 /// Most clients subscribe to one topic. A standard dictionary with one entry would use more memory than the rest of the
 /// session.
-struct SmallDictionary<Key: Hashable, Value> {
+@usableFromInline
+package struct SmallDictionary<Key: Hashable, Value> {
     // The first key and its value are both set or both nil. They are separate so that a lookup does not copy the value.
-    private var firstKey: Key?
-    private var firstValue: Value?
-    private var others: [Key: Value] = [:]
+    @usableFromInline var firstKey: Key?
+    @usableFromInline var firstValue: Value?
+    @usableFromInline var others: [Key: Value]
 
-    var count: Int { others.count + (hasFirst ? 1 : 0) }
+    @inlinable package init() { others = [:] }
+
+    @inlinable package var count: Int { others.count + (hasFirst ? 1 : 0) }
 
     /// Roughly how many bytes the dictionary allocates if one more entry is added; 0 if it still has room.
     var bytesToGrow: Int {
@@ -20,7 +23,12 @@ struct SmallDictionary<Key: Hashable, Value> {
     }
 
     /// The keys, in no particular order.
-    var keys: [Key] { (firstKey.map { [$0] } ?? []) + others.keys }
+    @inlinable package var keys: [Key] { (firstKey.map { [$0] } ?? []) + others.keys }
+
+    /// The values, in no particular order.
+    @inlinable package var values: UnfoldSequence<Value, (Value?, [Key: Value].Values.Iterator)> {
+        sequence(state: (firstValue, others.values.makeIterator())) { $0.0.take() ?? $0.1.next() }
+    }
 
     /// At most `limit` of the keys, in no particular order.
     func keys(upTo limit: Int) -> [Key] {
@@ -28,7 +36,7 @@ struct SmallDictionary<Key: Hashable, Value> {
     }
 
     @inline(__always)
-    func contains(_ key: Key) -> Bool { isFirst(key) || others.index(forKey: key) != nil }
+    @inlinable package func contains(_ key: Key) -> Bool { isFirst(key) || others.index(forKey: key) != nil }
 
     /// Like ``contains(_:)``. It is `mutating` only because the compiler would otherwise copy the first entry.
     mutating func containsWithoutCopying(_ key: Key) -> Bool { contains(key) }
@@ -37,7 +45,7 @@ struct SmallDictionary<Key: Hashable, Value> {
     /// copying the whole `Session` that contains the dictionary.
     mutating func valueWithoutCopying(forKey key: Key) -> Value? { self[key] }
 
-    subscript(key: Key) -> Value? {
+    @inlinable package subscript(key: Key) -> Value? {
         @inline(__always) get {
             if isFirst(key) { return firstValue }
             return others.isEmpty ? nil : others[key]
@@ -54,24 +62,24 @@ struct SmallDictionary<Key: Hashable, Value> {
     }
 
     // `hasFirst` and `isFirst` use pattern matching, because comparing the optional with `==` would copy the key.
-    private var hasFirst: Bool { if case .some = firstKey { true } else { false } }
+    @inlinable var hasFirst: Bool { if case .some = firstKey { true } else { false } }
 
     @inline(__always)
-    private func isFirst(_ key: Key) -> Bool { if let firstKey { firstKey == key } else { false } }
+    @inlinable func isFirst(_ key: Key) -> Bool { if let firstKey { firstKey == key } else { false } }
 
     /// Whether the value for `key` is stored in `firstValue`, or would be stored there.
-    private func belongsFirst(_ key: Key) -> Bool { hasFirst ? isFirst(key) : others.isEmpty }
+    @inlinable func belongsFirst(_ key: Key) -> Bool { hasFirst ? isFirst(key) : others.isEmpty }
 
     /// Sets a value and returns the old one.
     @discardableResult
-    mutating func updateValue(_ value: consuming Value, forKey key: Key) -> Value? {
+    @inlinable package mutating func updateValue(_ value: consuming Value, forKey key: Key) -> Value? {
         guard belongsFirst(key) else { return others.updateValue(value, forKey: key) }
         firstKey = key
         return exchange(&firstValue, with: value)
     }
 
     /// Removes an entry and returns its value.
-    mutating func removeValue(forKey key: Key) -> Value? {
+    @inlinable package mutating func removeValue(forKey key: Key) -> Value? {
         let removed = self[key]
         if removed != nil { self[key] = nil }
         return removed

@@ -24,17 +24,18 @@ package final class MQTTConversation: Dialect {
     private static let filtersAtClose = 2_048
     private static let pauseBetweenTurns: Duration = .milliseconds(1)
 
-    private let context: ConversationContext
+    private let node: ConversationContext.Node
+    private let clock: @Sendable () -> WallTime
     private var stage: Stage
     private var decoder = MQTTDecoder(packetLimit: AuthenticationGate.messageLimit)
     private var encoder = MQTTEncoder(.v311)
-    private var session: MQTTSession?
     private var keepAlive: MQTTKeepAlive?
-    private var connectionName = ""
     private var isReading = true
     /// Whether the connection is pausing briefly so that the event loop can serve other connections. The keep-alive
     /// timer is reused to end the pause.
     private var isYielding = false
+    private var connectionName = ""
+    private var session: MQTTSession?
 
     private enum Stage {
         /// Waiting for CONNECT. The node waits even if it has already decided to refuse the connection. It needs the
@@ -47,7 +48,7 @@ package final class MQTTConversation: Dialect {
 
     /// - Parameter refusal: the reason to refuse this connection; nil to admit it.
     package init(_ context: ConversationContext, refusal: Refusal? = nil) {
-        self.context = context
+        (node, clock) = (context.node, context.clock)
         stage = .awaitingConnect(refusal: refusal)
     }
 
@@ -92,7 +93,7 @@ package final class MQTTConversation: Dialect {
             switch (stage, reply) {
             case (.connecting, .refused(let refusal)): throw MQTTFailure(refusal)
             case (.connecting(let handshake), .authenticated):
-                decoder.packetLimit = context.mqttPacketLimit
+                decoder.packetLimit = node.mqttPacketLimit
                 try handshake.openConsumer(&turn)
             case (.connecting(let handshake), .consumer(.opened(let consumer))): try accept(handshake, consumer, &turn)
             default: try session?.complete(purpose, number: reference.batch, with: reply, &turn)
@@ -105,8 +106,8 @@ package final class MQTTConversation: Dialect {
             switch notice {
             case .opened(let name, _, let authenticateWithin):
                 connectionName = name
-                if authenticateWithin == nil { decoder.packetLimit = context.mqttPacketLimit }
-                turn.perform(.wake(after: context.node.mqtt.connectLimit))
+                if authenticateWithin == nil { decoder.packetLimit = node.mqttPacketLimit }
+                turn.perform(.wake(after: node.mqtt.connectLimit))
             case .draining(_, let nodes) where session != nil:
                 session?.close(keepsWill: true, &turn)
                 stage = .ended(lastPacket: encoder.redirection(to: nodes))
@@ -125,7 +126,7 @@ package final class MQTTConversation: Dialect {
         runTurn { turn throws(MQTTFailure) in
             guard case .connected = stage else {
                 throw MQTTFailure(
-                    .serverUnavailable, "not connected within \(context.node.mqtt.connectLimit.components.seconds) s")
+                    .serverUnavailable, "not connected within \(node.mqtt.connectLimit.components.seconds) s")
             }
             if !isReading || isYielding { keepAlive?.reset() }
             isYielding = false
@@ -220,7 +221,7 @@ package final class MQTTConversation: Dialect {
             encoder = MQTTEncoder(decoder.version ?? encoder.version, connect.properties)
             if case .awaitingConnect(let refusal?) = stage { throw MQTTFailure(refusal) }
             let handshake = try MQTTHandshake(
-                connect, encoder.version, connectionName: connectionName, context.node.mqtt)
+                connect, encoder.version, connectionName: connectionName, node.mqtt)
             stage = .connecting(handshake)
             turn.perform(.updateEncoding)
             try handshake.authenticate(&turn)
@@ -228,7 +229,7 @@ package final class MQTTConversation: Dialect {
             guard seconds ?? 0 == 0 || session?.isLasting == true else {
                 throw .violation("DISCONNECT can set a session expiry only if CONNECT did")
             }
-            let expiry = seconds.map { min(.seconds($0), context.node.mqtt.sessionExpiry) }
+            let expiry = seconds.map { min(.seconds($0), node.mqtt.sessionExpiry) }
             session?.close(expiry: expiry, keepsWill: keepsWill, &turn)
             stage = .ended(lastPacket: nil)
         default: try session?.execute(packet, &turn)
@@ -238,8 +239,8 @@ package final class MQTTConversation: Dialect {
     private func accept(
         _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
-        session = try MQTTSession(handshake, consumer, context, &turn)
-        guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(context)))
+        session = try MQTTSession(handshake, consumer, node, clock, &turn)
+        guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(node)))
         else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
         stage = .connected
         // Enforce the keep-alive that the client sent in CONNECT. The node may have asked for a shorter one with the

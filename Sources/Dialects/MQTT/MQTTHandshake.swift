@@ -25,9 +25,9 @@ package struct MQTTSettings: Sendable {
     }
 }
 
-extension ConversationContext {
+extension ConversationContext.Node {
     /// The size limit of a client's packet in bytes: the message size limit, plus room for the longest topic name.
-    var mqttPacketLimit: Int { (node.limits?.messageBytes ?? ShardSettings().messageBytes) + 65_536 }
+    var mqttPacketLimit: Int { (limits?.messageBytes ?? ShardSettings().messageBytes) + 65_536 }
 }
 
 /// Handles a client's CONNECT in two steps: it authenticates the client, and then opens the consumer that stores the
@@ -114,17 +114,17 @@ final class MQTTHandshake {
     }
 
     /// The properties of the CONNACK that accepts the client.
-    func grantedProperties(_ context: ConversationContext) -> MQTTProperties {
+    func grantedProperties(_ node: ConversationContext.Node) -> MQTTProperties {
         var properties = MQTTProperties()
         properties.append(.topicAliasMaximum, number: MQTTPublisher.aliasMaximum)
-        properties.append(.maximumPacketSize, number: context.mqttPacketLimit)
+        properties.append(.maximumPacketSize, number: node.mqttPacketLimit)
         properties.append(.receiveMaximum, number: MQTTPublisher.receiveMaximum)
         if connect.clientID.isEmpty { properties.append(.assignedClientID, text: clientID) }
         if expiry < .seconds(connect.properties.number(.sessionExpiry) ?? 0) {
             properties.append(.sessionExpiry, number: expiry.components.seconds)
         }
-        if context.node.mqtt.keepAlive < .seconds(connect.keepAlive) {
-            properties.append(.serverKeepAlive, number: context.node.mqtt.keepAlive.components.seconds)
+        if node.mqtt.keepAlive < .seconds(connect.keepAlive) {
+            properties.append(.serverKeepAlive, number: node.mqtt.keepAlive.components.seconds)
         }
         return properties
     }
@@ -133,15 +133,17 @@ final class MQTTHandshake {
 /// Detects a client that is silent for one and a half times its keep-alive [MQTT-3.1.2-22]. It counts timer ticks, so
 /// that it need not read the clock for each packet.
 struct MQTTKeepAlive {
-    /// The timer's interval: a quarter of the keep-alive.
-    let tick: Duration
-    private var silentTicks = 0
+    private let seconds: UInt16
+    private var silentTicks: UInt8 = 0
 
     /// Returns nil for 0, which disables the keep-alive.
     init?(seconds: UInt16) {
         guard seconds > 0 else { return nil }
-        tick = .seconds(seconds) / 4
+        self.seconds = seconds
     }
+
+    /// The timer's interval: a quarter of the keep-alive.
+    var tick: Duration { .milliseconds(Int(seconds) * 250) }
 
     mutating func reset() { silentTicks = 0 }
 

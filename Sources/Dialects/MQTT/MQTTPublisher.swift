@@ -20,13 +20,13 @@ struct MQTTPublisher {
     /// client.
     private static let heldByteLimit = 1 << 20
 
-    private let settings: MQTTSettings
+    private let node: ConversationContext.Node
     /// For each alias, the MQTT topic name and the broker's escaped form of that name. The escaped form is cached,
     /// because escaping a long name is expensive.
     private var aliases: [UInt32: (name: String, topic: TopicName?)] = [:]
     private var exchanges: MQTTExchanges
     /// Tracks the saving of the QoS 2 state. It is nil for a non-persistent session, which saves nothing.
-    private var saves: Saves?
+    @Indirect private var saves: Saves?
     /// A queue of actions that cannot run until the client's QoS 2 state has been saved. While the queue is not empty,
     /// the client's later messages join it too, so that they stay in order.
     private var held = Deque<(action: Action, save: UInt64)>()
@@ -56,8 +56,8 @@ struct MQTTPublisher {
         var packet: [UInt8]?
     }
 
-    init(_ exchanges: MQTTExchanges, isLasting: Bool, _ settings: MQTTSettings) {
-        self.settings = settings
+    init(_ exchanges: MQTTExchanges, isLasting: Bool, _ node: ConversationContext.Node) {
+        self.node = node
         self.exchanges = exchanges
         saves = isLasting ? Saves() : nil
     }
@@ -84,7 +84,7 @@ struct MQTTPublisher {
             answers.append(Answer(kind: .puback, id: packet.id))
         }
         var command: Command.Publish
-        do { command = try Command.Publish(packet, to: topic, settings) } catch {
+        do { command = try Command.Publish(packet, to: topic, node.mqtt) } catch {
             if let number { try answer(number, refusal: error, isExplained: turn.encoder.wantsReasons == true, &turn) }
             return
         }

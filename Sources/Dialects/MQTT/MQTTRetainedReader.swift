@@ -11,7 +11,7 @@ struct MQTTRetainedReader {
 
     private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()
     /// The subscription for which a page of retained messages is being read; nil if no read is running.
-    private var current: MQTTSubscriptions.Granted?
+    @Indirect private var current: MQTTSubscriptions.Granted?
     /// The subscriptions that still need their retained messages. A cancelled subscription is removed from this set.
     private var wanted: Set<ConsumerSubscription.ID> = []
     /// The number of retained messages that are queued for the client but not yet sent. They queue up while the client

@@ -5,7 +5,8 @@ import Model
 struct MQTTSession {
     /// Whether the session outlives its connection.
     let isLasting: Bool
-    private let context: ConversationContext
+    private let node: ConversationContext.Node
+    private let clock: @Sendable () -> WallTime
     private var publisher: MQTTPublisher
     private var subscriptions: MQTTSubscriptions
     private var deliveries: MQTTDeliveries
@@ -13,20 +14,21 @@ struct MQTTSession {
     private var systemTopics = MQTTSystemTopics()
 
     init(
-        _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ context: ConversationContext, _ turn: inout MQTTTurn
+        _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ node: ConversationContext.Node,
+        _ clock: @escaping @Sendable () -> WallTime, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
-        self.context = context
+        (self.node, self.clock) = (node, clock)
         isLasting = handshake.expiry > .zero
         var exchanges = MQTTExchanges(prefix: handshake.connectionName)
         do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
-        publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
+        publisher = MQTTPublisher(exchanges, isLasting: isLasting, node)
         // The broker's fan-out sends the same bytes to all subscribers. Two kinds of session cannot use it:
         // - Persistent and resumed sessions, because fan-out cannot store messages for an offline client.
         // - Sessions with a lower packet size limit than the node's, because fan-out cannot skip a message that is too
         //   large for one client.
-        let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
+        let takesEveryMessage = turn.encoder.packetLimit >= node.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
         for subscription in consumer.subscriptions where subscription.id.group == nil {
@@ -68,7 +70,7 @@ struct MQTTSession {
         case (.publish, _, let number?): try publisher.answer(number, refusal: nil, &turn)
         case (.save, .refused(let refusal), _), (.retained, .refused(let refusal), _): throw MQTTFailure(refusal)
         case (.save, _, _): publisher.saved(&turn)
-        case (.retained, .retained(let page), _): retained.send(page, at: context.clock(), &turn)
+        case (.retained, .retained(let page), _): retained.send(page, at: clock(), &turn)
         case (.receipt, .refused(let refusal), let id?): try deliveries.receiptRefused(UInt16(id), refusal, &turn)
         case (.subscribe, _, _):
             let granted = try subscriptions.answered(reply, at: number.map { Int($0) }, &turn)
@@ -86,11 +88,11 @@ struct MQTTSession {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
-                let packet = MQTTPacket.Publish(message, encoder.version, at: context.clock(), omitsHeaders: true),
+                let packet = MQTTPacket.Publish(message, encoder.version, at: clock(), omitsHeaders: true),
                 let head = encoder.head(of: packet, for: message)
             else { return nil }
             return EventParts(item, head: head, body: .mqttBody(encoder.version))
-        case .consumer(.delivery(let delivery)): return deliveries.parts(of: delivery, at: context.clock(), encoder)
+        case .consumer(.delivery(let delivery)): return deliveries.parts(of: delivery, at: clock(), encoder)
         default: return nil
         }
     }
@@ -99,11 +101,11 @@ struct MQTTSession {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
-                let packet = MQTTPacket.Publish(message, turn.encoder.version, at: context.clock())
+                let packet = MQTTPacket.Publish(message, turn.encoder.version, at: clock())
             else { return }
             turn.send(turn.encoder.publish(packet))
         case .consumer(.delivery(let delivery)):
-            deliveries.deliver(delivery, at: context.clock(), &turn)
+            deliveries.deliver(delivery, at: clock(), &turn)
             if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.dequeued(&turn) }
         case .consumer(.withdrawn): retained.dequeued(&turn)
         case .consumer(.released(let id)): deliveries.release(id, &turn)
@@ -112,7 +114,7 @@ struct MQTTSession {
         case .subscriptionEnded(let name, let refusal) where subscriptions.isFannedOut(name):
             throw MQTTFailure(refusal)
         case .figures(let report):
-            systemTopics.report(report, uptime: max(.zero, context.clock() - context.node.started), &turn)
+            systemTopics.report(report, uptime: max(.zero, clock() - node.started), &turn)
         default: break
         }
     }

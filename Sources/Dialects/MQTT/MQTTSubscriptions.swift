@@ -57,8 +57,8 @@ struct MQTTSubscriptions {
     }
 
     private var usesFanOut: Bool
-    private var fannedOut: Set<TopicFilter> = []
-    private var change: Change?
+    private var fannedOut = SmallDictionary<TopicFilter, Void>()
+    @Indirect private var change: Change?
 
     init(allowsFanOut: Bool) { usesFanOut = allowsFanOut }
 
@@ -125,7 +125,7 @@ struct MQTTSubscriptions {
         var change = Change(
             answer: .unsuback, id: id, codes: ids.map { _ in MQTTReason.noSubscriptionExisted.rawValue })
         for case (let index, let id?) in ids.enumerated() {
-            if id.group == nil, fannedOut.remove(id.filter) != nil {
+            if id.group == nil, fannedOut.removeValue(forKey: id.filter) != nil {
                 turn.request(.unsubscribe([id.filter]), for: .subscribe, number: UInt32(index))
                 change.unanswered += 1
             } else {
@@ -146,7 +146,7 @@ struct MQTTSubscriptions {
         case .refused(let refusal):
             for position in positions { try refuse(position, refusal) }
         case .subscribed(let filter, _, _, _):
-            let isNew = fannedOut.insert(filter).inserted
+            let isNew = fannedOut.updateValue((), forKey: filter) == nil
             change?.granted[positions[0]]?.isNew = isNew
         case .unsubscribed: change?.codes[positions[0]] = MQTTReason.success.rawValue
         case .consumer(.subscribed(let results)):
@@ -180,7 +180,7 @@ struct MQTTSubscriptions {
     /// subscription. No message is lost, because the consumer's subscription is already active [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
-        let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil
+        let isReplaced = id.group == nil && fannedOut.removeValue(forKey: id.filter) != nil
         if isReplaced { turn.request(.unsubscribe([id.filter])) }
         change?.granted[position]?.isNew = isNewToConsumer && !isReplaced
     }
