@@ -60,7 +60,7 @@ package struct CentrifugoNamespace: Sendable {
     package var options: Set<Option> = []
     /// The limits of a channel's history; nil disables history. A ``Retention`` without limits selects the node's
     /// default retention.
-    package var history: Retention?
+    @Indirect package var history: Retention?
     /// Whether a reconnecting client gets only the newest message instead of all that it missed (`force_recovery_mode:
     /// cache`).
     package var recoversNewestOnly = false

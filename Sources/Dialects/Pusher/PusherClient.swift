@@ -11,7 +11,7 @@ struct PusherClient {
     private var subscriptions: PusherSubscriptions
     /// A sign-in that the node has not confirmed yet. The node confirms it once the client is subscribed to the user's
     /// channel.
-    private var pendingSignIn: PusherCredentials.SignIn?
+    @Indirect private var pendingSignIn: PusherCredentials.SignIn?
     /// The users on the client's watchlist who are online. The list is filled during a sign-in, and is nil at all other
     /// times.
     private var onlineAtSignIn: [String]?
@@ -22,10 +22,10 @@ struct PusherClient {
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
 
-    init(app: PusherApp, socket: PusherSocketID, report: @escaping @Sendable (PusherWebhookEvent) -> Void) {
+    init(app: PusherApp, session: SessionName, report: @escaping @Sendable (PusherWebhookEvent) -> Void) {
         self.app = app
         self.report = report
-        credentials = PusherCredentials(app: app, socket: socket)
+        credentials = PusherCredentials(app: app, session: session)
         subscriptions = PusherSubscriptions(app: app, report: report)
     }
 

@@ -84,7 +84,7 @@ package final class PusherConversation: Dialect {
         guard Self.versions.contains(number) else { return Self.close(.versionUnsupported, advice) }
         guard let name = SessionName(session) else { preconditionFailure("the session name is invalid") }
         let socket = PusherSocketID(name)
-        client = PusherClient(app: app, socket: socket, report: apps.report)
+        client = PusherClient(app: app, session: name, report: apps.report)
         return [.send(PusherFrames.established(socket))]
     }
 

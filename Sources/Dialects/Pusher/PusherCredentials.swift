@@ -7,14 +7,17 @@ import Model
 /// Every signature includes the socket id, so it cannot be reused on another connection.
 struct PusherCredentials {
     let app: PusherApp
-    let socket: PusherSocketID
+    private let session: SessionName
     /// The user who has signed in; nil if there is none.
     private(set) var user: MemberIdentity?
 
-    init(app: PusherApp, socket: PusherSocketID) {
+    init(app: PusherApp, session: SessionName) {
         self.app = app
-        self.socket = socket
+        self.session = session
     }
+
+    /// The id that the client knows this connection by.
+    var socket: PusherSocketID { PusherSocketID(session) }
 
     /// A verified `pusher:signin`.
     struct SignIn {

@@ -5,7 +5,7 @@ import Model
 struct PusherSubscriptions {
     private let app: PusherApp
     private let report: @Sendable (PusherWebhookEvent) -> Void
-    private var subscriptions: [TopicName: PusherSubscription] = [:]
+    private var subscriptions = SmallDictionary<TopicName, PusherSubscription>()
     /// The topics of the subscriptions that are waiting for the broker's reply. The key is the number sent with the
     /// request.
     private var pending: [UInt32: TopicName] = [:]
@@ -64,6 +64,8 @@ struct PusherSubscriptions {
             case .run(let command): return [PusherRequest.subscribe.step(command, number: number)]
             case .confirmed(let frames, let isCacheMiss):
                 pending[number] = nil
+                // An emptied dictionary would keep its memory.
+                if pending.isEmpty { pending = [:] }
                 if isCacheMiss, app.wants(.cacheMiss) { report(PusherWebhookEvent(.cacheMiss, in: channel, of: app)) }
                 return frames.map { .send($0) }
             }

@@ -4,7 +4,7 @@ import Model
 /// The subscriptions of one client connection. Each subscription has its own session with the broker, identified by a
 /// ``BranchID``.
 struct RustyDBSubscriptions {
-    private var subscriptions: [BranchID: Subscription] = [:]
+    private var subscriptions = SmallDictionary<BranchID, Subscription>()
     private var lastBranch = BranchID(rawValue: 0)
 
     struct Subscription {
@@ -50,8 +50,10 @@ struct RustyDBSubscriptions {
         }
         let branch = lastBranch.next { subscriptions[$0] != nil }
         lastBranch = branch
+        // With one topic, both lists share their memory.
+        let sortedTopics = id != nil ? [] : topics.count == 1 ? topics : topics.sorted()
         subscriptions[branch] = Subscription(
-            id: id, topics: topics, sortedTopics: id == nil ? topics.sorted() : [],
+            id: id, topics: topics, sortedTopics: sortedTopics,
             topicBytes: topics.reduce(0) { $0 + 128 + $1.memorySize }, waiting: topics.count)
         return branch
     }

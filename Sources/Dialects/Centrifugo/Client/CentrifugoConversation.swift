@@ -20,7 +20,7 @@ package final class CentrifugoConversation: Dialect {
     private enum Stage {
         case new
         /// The client opened an event stream and passed its `connect` command in the URL. The command has not run yet.
-        case requested(CentrifugoCommand.Connect)
+        indirect case requested(CentrifugoCommand.Connect)
         case connecting(id: UInt64)
         case connected
     }

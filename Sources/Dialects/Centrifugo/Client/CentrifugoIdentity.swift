@@ -9,7 +9,7 @@ struct CentrifugoIdentity {
     /// The identity of the client. Before `connect`, it comes from the upgrade request, and is nil if that request was
     /// not authenticated.
     private var principal: Principal?
-    private(set) var info: CentrifugoData?
+    @Indirect private(set) var info: CentrifugoData?
     private(set) var expiry: WallTime?
 
     init(_ authority: any CentrifugoAuthority, isOriginAllowed: Bool) {

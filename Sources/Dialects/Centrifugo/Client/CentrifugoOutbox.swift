@@ -38,6 +38,8 @@ struct CentrifugoOutbox {
 
     mutating func drainSteps() -> [DialectStep] {
         defer { steps = [] }
+        // An emptied dictionary would keep its memory while the connection is idle.
+        if pending.isEmpty { pending = [:] }
         if turn == .needed {
             steps.append(.yield)
             turn = .requested

@@ -16,7 +16,7 @@ struct CentrifugoSubscription {
     let cause: Cause
     /// The settings that the application's backend chose for this subscription, in a token or through the server API.
     /// Nil if the backend supplied none.
-    var grant: CentrifugoGrant?
+    @Indirect var grant: CentrifugoGrant?
     private(set) var stage = Stage.joining
     /// The state that is needed only during setup; nil once the subscription is live.
     private var setup: Setup?
@@ -81,7 +81,8 @@ struct CentrifugoSubscription {
         guard filter == nil || has(.allowTagsFilter) else {
             throw CentrifugoError(.badRequest, "a filter needs allow_tags_filter in the channel's namespace")
         }
-        (self.channel, self.grant, self.cause) = (channel, grant, cause)
+        (self.channel, self.cause) = (channel, cause)
+        _grant = Indirect(wrappedValue: grant)
         let mayRead = cause == .serverAPI || channel.allows(.history, to: user, isSubscribed: true)
         let wantsRecovery = request.wantsRecovery || request.since != nil
         let recovers = has(.forceRecovery) || wantsRecovery && (mayRead || has(.allowRecovery))

@@ -4,7 +4,7 @@ import Model
 
 /// The subscriptions of one connection.
 struct CentrifugoSubscriptions {
-    private var subscriptions: [TopicName: CentrifugoSubscription] = [:]
+    private var subscriptions = SmallDictionary<TopicName, CentrifugoSubscription>()
     /// The number of subscriptions that must still be set up before the node can answer the client's `connect`.
     private(set) var connectingCount = 0
     private var connectBytes = 0
@@ -83,8 +83,9 @@ struct CentrifugoSubscriptions {
 
     /// The field `subs` of the reply to `connect`; nil if there are no subscriptions.
     func results(at now: WallTime) -> CentrifugoField.Value? {
-        guard !subscriptions.isEmpty else { return nil }
-        return .map(subscriptions.sorted(byTopic: { $0.key }).map { ($0.value.channel.name, $0.value.result(at: now)) })
+        guard subscriptions.count > 0 else { return nil }
+        let sorted = Array(subscriptions.values).sorted(byTopic: { $0.channel.topic })
+        return .map(sorted.map { ($0.channel.name, $0.result(at: now)) })
     }
 
     /// Starts live delivery for all subscriptions. Call it after sending the reply to `connect`.
@@ -123,7 +124,7 @@ struct CentrifugoSubscriptions {
         outbox.push(.field("unsubscribe", 7, .message(fields)), in: subscription.channel.name)
     }
 
-    var topics: [TopicName] { Array(subscriptions.keys) }
+    var topics: [TopicName] { subscriptions.keys }
 
     /// Ends a subscription if its token expired before `time`.
     mutating func expire(_ topic: TopicName, before time: WallTime, _ outbox: inout CentrifugoOutbox) {
