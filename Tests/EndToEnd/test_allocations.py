@@ -5,14 +5,18 @@ import shutil
 import struct
 import subprocess
 from collections import namedtuple
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+import centrifugo
+import idle_clients
+import mqtt
 from bystanders import memory
 from cluster import BINARY, Cluster, eventually
+from crowd import raise_own_limit
 
 HERE = Path(__file__).resolve().parent / "allocations"
 THRESHOLDS = json.loads((HERE / "thresholds.json").read_text())
@@ -129,6 +133,33 @@ def test_the_memory_of_an_idle_connection_stays_below_the_threshold(monkeypatch)
     with Cluster(1) as cluster, idle_connections(cluster[0], partial(memory, cluster[0])) as growth:
         # The node's tables grow while the clients connect. The allocator returns the old ones a moment later.
         eventually(f"each connection uses at most {limit} bytes", lambda: growth() <= limit)
+
+
+@pytest.mark.parametrize("protocol", idle_clients.CLIENTS)
+def test_the_memory_of_an_idle_connection_of_another_protocol_stays_below_the_threshold(
+    monkeypatch, tmp_path, protocol
+):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    raise_own_limit()
+    connect, limit = idle_clients.CLIENTS[protocol], THRESHOLDS["idleBytesOfOtherProtocols"][protocol]
+    with Cluster(1, *centrifugo.flags(tmp_path, idle_clients.CENTRIFUGO)) as cluster, ExitStack() as sockets:
+        node = cluster[0]
+        # The first clients create the topic and initialize the libraries.
+        publisher = mqtt.Client(node)
+        sockets.enter_context(publisher.socket)
+        assert publisher.publish(idle_clients.TOPIC, b"1") == 0
+        sockets.enter_context(connect(node, CONNECTIONS))
+        before = memory(node)
+        for number in range(CONNECTIONS):
+            sockets.enter_context(connect(node, number))
+
+        def is_below_limit():
+            growth = (memory(node) - before) // CONNECTIONS
+            print(f"{growth} bytes per connection")
+            return growth <= limit
+
+        eventually(f"each connection uses at most {limit} bytes", is_below_limit)
+        assert node.metric("roost_subscriptions") > CONNECTIONS
 
 
 def test_allocations_are_counted(counted):
