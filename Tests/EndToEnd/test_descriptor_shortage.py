@@ -31,3 +31,9 @@ def test_a_client_waits_for_a_free_descriptor_without_keeping_the_node_busy():
                 eventually("the event loops sleep", lambda: loops_are_asleep(node))
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
             assert client.recv(8) == b"HTTP/1.1"
+
+
+def test_a_new_node_has_room_for_the_descriptors_of_its_clients():
+    """Growing the kernel's table of descriptors later would stall an event loop."""
+    with Cluster(1, "--limits-connections", "600") as cluster, open(f"/proc/{cluster[0].process.pid}/status") as status:
+        assert next(int(line.split()[1]) for line in status if line.startswith("FDSize:")) >= 600

@@ -1,3 +1,4 @@
+import CEpoll
 import Glibc
 
 /// Raises the limit of open file descriptors to the system's maximum. Returns the new limit.
@@ -8,6 +9,24 @@ package func raiseDescriptorLimit() -> Int {
     limit.rlim_cur = limit.rlim_max
     if setrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit) != 0 { limit.rlim_cur = before }
     return Int(clamping: limit.rlim_cur)
+}
+
+/// The most descriptors that ``reserveDescriptors(_:)`` makes room for. Each takes 8 bytes of the kernel's memory. If
+/// the process opens more, the kernel grows the table when it is full.
+private let reservedDescriptorLimit = 65_536
+
+/// Makes room for `count` descriptors in the kernel's table. `count` must not exceed the limit of open files.
+///
+/// Linux doubles the table when it is full, and never shrinks it. In a process with several threads, each doubling
+/// blocks the caller for about 10 ms (an RCU grace period). That would stall the accepting event loop six times while
+/// the first 10,000 clients connect.
+func reserveDescriptors(_ count: Int) {
+    // Errors are harmless: the table then grows later.
+    let original = eventfd(0, CInt(EFD_CLOEXEC))
+    guard original >= 0 else { return }
+    let highest = fcntl(original, F_DUPFD_CLOEXEC, CInt(min(count, reservedDescriptorLimit) - 1))
+    if highest >= 0 { close(highest) }
+    close(original)
 }
 
 extension FrontSettings {

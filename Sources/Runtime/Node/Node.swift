@@ -114,6 +114,7 @@ package enum Node {
         engine.users.replace(authentication.users)
         let group = MultiThreadedEventLoopGroup(numberOfThreads: configuration.loops)
         let settings = frontSettings(configuration, logger)
+        reserveDescriptors(settings.admission.connectionLimit)
         var listeners: [FrontListener] = []
         let mqttListeners: [FrontListener]
         let front: Front
