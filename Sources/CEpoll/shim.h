@@ -4,6 +4,7 @@
 // System calls that Swift's Glibc module leaves out.
 #include <linux/sock_diag.h>
 #include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <stdint.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
@@ -17,6 +18,15 @@
 static inline int roost_accept(int listener, struct sockaddr_storage *peer) {
     socklen_t length = sizeof *peer;
     return (int)syscall(SYS_accept4, listener, peer, &length, SOCK_NONBLOCK | SOCK_CLOEXEC);
+}
+
+// The number of connections that a listening socket can accept now; 0 if the kernel does not tell.
+static inline uint32_t roost_accept_queue_length(int listener) {
+    struct tcp_info info = {0};
+    socklen_t length = sizeof info;
+    getsockopt(listener, IPPROTO_TCP, TCP_INFO, &info, &length);
+    // For a listening socket, Linux reuses this field. ss(8) shows the same number as Recv-Q.
+    return info.tcpi_unacked;
 }
 
 // The kernel's memory for the buffers of a socket, in bytes.

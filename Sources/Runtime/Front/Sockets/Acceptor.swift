@@ -39,7 +39,9 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
 
     func readInput(hasHungUp: Bool) {
         var address = sockaddr_storage()
-        for _ in 0..<Self.acceptsPerTick {
+        // Asking is cheaper than accepting until the call fails: Linux creates a socket before it looks at the queue.
+        let waiting = Int(roost_accept_queue_length(descriptor))
+        for _ in 0..<(waiting > 0 ? min(waiting, Self.acceptsPerTick) : Self.acceptsPerTick) {
             let socket = roost_accept(descriptor, &address)
             guard socket >= 0 else { return acceptFailed(with: errno) }
             let peer = NetworkAddress(address)
