@@ -98,8 +98,8 @@ struct FeedSweeps {
 
     /// Drops the sweep of a session that has closed.
     mutating func forget(_ connection: ConnectionID) {
-        sweeps[connection] = nil
-        interruptions[connection] = nil
-        congested.remove(connection)
+        sweeps.discard(connection)
+        interruptions.discard(connection)
+        congested.discard(connection)
     }
 }

@@ -14,7 +14,7 @@ struct EarlierObservers {
     }
 
     mutating func remove(_ connection: ConnectionID, of name: TopicName) {
-        guard generations[name]?.removeValue(forKey: connection) != nil else { return }
+        guard !generations.isEmpty, generations[name]?.removeValue(forKey: connection) != nil else { return }
         generations[name]?.shrinkIfSparse()
         if generations[name]?.isEmpty == true { generations[name] = nil }
     }

@@ -111,7 +111,7 @@ package struct Occupancy {
     }
 
     package mutating func stopWatching(_ connection: ConnectionID) {
-        for name in watched.removeValue(forKey: connection) ?? [] { watchers[name].remove(connection) }
+        for name in watched.discard(connection) ?? [] { watchers[name].remove(connection) }
     }
 
     // MARK: Changes on any node

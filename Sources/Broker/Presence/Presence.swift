@@ -429,7 +429,7 @@ package struct Presence {
     /// subscriptions are removed separately.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         occupancy.stopWatching(connection)
-        guard typingStarts.removeValue(forKey: connection) != nil else { return }
+        guard typingStarts.discard(connection) != nil else { return }
         for name in typists[connection]?.topics.keys.sorted(byTopic: { $0 }) ?? [] {
             stopTyping(name, connection, &turn)
         }

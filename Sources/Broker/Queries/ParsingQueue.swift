@@ -65,7 +65,7 @@ struct ParsingQueue {
     }
 
     mutating func remove(_ connection: ConnectionID) {
-        guard let sender = senders.removeValue(forKey: connection) else { return }
+        guard let sender = senders.discard(connection) else { return }
         if let index = waiting[sender]?.firstIndex(of: connection) { waiting[sender]?.remove(at: index) }
         guard waiting[sender]?.isEmpty == true else { return }
         waiting[sender] = nil

@@ -85,7 +85,7 @@ package struct RunningQueries {
         turn.schedule(.queuedQueries(connection), at: end)
     }
 
-    mutating func endPause(of connection: ConnectionID) { pausedConnections.remove(connection) }
+    mutating func endPause(of connection: ConnectionID) { pausedConnections.discard(connection) }
 
     package mutating func register(_ query: RunningQuery, as id: QueryID) {
         running[id] = query
@@ -145,7 +145,7 @@ package struct RunningQueries {
     /// Cancels the queries of a closed connection.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         endPause(of: connection)
-        parsingEnds[connection] = nil
+        parsingEnds.discard(connection)
         guard !clients.isEmpty, let client = clients.removeValue(forKey: connection) else { return }
         for id in client.running {
             _ = remove(id)

@@ -80,8 +80,11 @@ package struct SmallDictionary<Key: Hashable, Value> {
 
     /// Removes an entry and returns its value.
     @inlinable package mutating func removeValue(forKey key: Key) -> Value? {
-        let removed = self[key]
-        if removed != nil { self[key] = nil }
-        return removed
+        if isFirst(key) {
+            firstKey = nil
+            return firstValue.take()
+        }
+        defer { others.shrinkIfSparse() }
+        return others.discard(key)
     }
 }

@@ -31,7 +31,7 @@ struct DeadlineQueue<Element: Hashable> {
     }
 
     mutating func cancel(_ element: Element) {
-        if let heapIndex = heapIndexes.removeValue(forKey: element) { remove(at: heapIndex) }
+        if let heapIndex = heapIndexes.discard(element) { remove(at: heapIndex) }
     }
 
     /// Removes and returns all elements that are due, earliest first.

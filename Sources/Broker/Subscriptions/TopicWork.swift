@@ -183,12 +183,12 @@ package final class TopicWork {
 
     /// Removes the jobs of a closed session.
     package func forget(_ connection: ConnectionID) {
-        jobs[connection] = nil
-        activations[connection] = nil
-        postponed[connection] = nil
-        resuming.remove(connection)
-        unreadTopics[connection] = nil
-        suspended.remove(connection)
+        jobs.discard(connection)
+        activations.discard(connection)
+        postponed.discard(connection)
+        resuming.discard(connection)
+        unreadTopics.discard(connection)
+        suspended.discard(connection)
         markChecked(connection)
     }
 
@@ -202,7 +202,7 @@ package final class TopicWork {
 
     /// Notes that the session's permissions have been rechecked for every topic that the session follows.
     func markChecked(_ connection: ConnectionID) {
-        guard uncheckedSessions.removeValue(forKey: connection) != nil else { return }
+        guard uncheckedSessions.discard(connection) != nil else { return }
         // Shrink the dictionary to keep iteration fast: iterating visits its empty slots too.
         uncheckedSessions.shrinkIfSparse()
         if uncheckedSessions.isEmpty { checkedTopics = [:] }

@@ -1,5 +1,6 @@
 import Broker
 import DequeModule
+import Model
 
 /// Queues the jobs that an event loop hands to other threads, such as log reads for a client. Each kind of job has its
 /// own queue.
@@ -140,7 +141,7 @@ private struct ServiceQueue {
 
     /// Drops the waiting jobs of a closed session, and returns their ids.
     mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
-        guard let (root, jobs) = waiting.removeValue(forKey: connection) else { return [] }
+        guard let (root, jobs) = waiting.discard(connection) else { return [] }
         sessionTurns[root]?.remove(connection)
         if sessionTurns[root]?.isEmpty == true {
             sessionTurns[root] = nil
