@@ -174,10 +174,16 @@ package enum DialectTable {
     /// Returns the value of a query parameter without percent-decoding it, or `nil` if it is missing.
     static func parameter(_ name: String, of query: String) -> Substring? {
         guard !query.isEmpty else { return nil }
-        for pair in query.split(separator: "&") {
-            let parts = pair.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
-            if parts[0] == name { return parts.count == 2 ? parts[1] : "" }
+        var query = query
+        // Search the bytes. A query can hold a long token, and splitting it into characters is many times slower.
+        return query.withUTF8 { bytes -> Substring? in
+            for pair in bytes.split(separator: UInt8(ascii: "&")) {
+                let key = pair.prefix { $0 != UInt8(ascii: "=") }
+                guard key.elementsEqual(name.utf8) else { continue }
+                let value = UnsafeBufferPointer(rebasing: pair[key.endIndex...].dropFirst())
+                return String(decoding: value, as: UTF8.self)[...]
+            }
+            return nil
         }
-        return nil
     }
 }

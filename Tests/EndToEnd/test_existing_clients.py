@@ -156,6 +156,15 @@ def test_a_page_of_an_allowed_origin_may_use_its_cookie(guarded):
     assert headers["Access-Control-Allow-Credentials"] is None
 
 
+@pytest.mark.parametrize(
+    ("cookies", "status"),
+    [("a=b=c;; token;  token={}; token=x", 200), ("mytoken={}", 401), ("tokens={}", 401), ("a=token={}", 401)],
+)
+def test_the_token_is_the_first_cookie_with_exactly_its_name(guarded, cookies, status):
+    header = cookies.format(token("ann", roles=["user"]))
+    assert ask(guarded, "GET", "/api/v1/topics", Origin=ORIGIN, Cookie=header)[0] == status
+
+
 def test_an_event_source_polyfill_resumes(node, connect_client, topic):
     writer = connect_client(node)
     writer.create(topic)

@@ -22,9 +22,18 @@ func bearerToken(_ authorization: String?) -> String? {
 
 /// The value of a cookie (RFC 6265 §5.4); nil if it was not sent.
 func cookieValue(named name: String, in headers: [String]) -> String? {
-    for pair in headers.flatMap({ $0.split(separator: ";") }) {
-        let parts = pair.drop { $0 == " " }.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
-        if parts.count == 2, parts[0] == name { return String(parts[1]) }
+    for var header in headers {
+        // Search the bytes. Browsers send long cookies, and splitting them into characters is many times slower.
+        let value = header.withUTF8 { bytes -> String? in
+            for pair in bytes.split(separator: UInt8(ascii: ";")) {
+                guard let equals = pair.firstIndex(of: UInt8(ascii: "=")),
+                    pair[..<equals].drop(while: { $0 == UInt8(ascii: " ") }).elementsEqual(name.utf8)
+                else { continue }
+                return String(decoding: UnsafeBufferPointer(rebasing: pair[(equals + 1)...]), as: UTF8.self)
+            }
+            return nil
+        }
+        if let value { return value }
     }
     return nil
 }

@@ -120,8 +120,9 @@ package final class Authentication: Sendable {
     /// and read that visitor's private topics, because CORS does not apply to WebSockets.
     private func trusts(_ origin: String, host: String?) -> Bool {
         if origins.contains(origin) { return true }
-        guard let scheme = origin.range(of: "://") else { return false }
-        let authority = String(origin[scheme.upperBound...])
+        let afterScheme = origin.utf8.drop { $0 != UInt8(ascii: ":") }
+        guard afterScheme.starts(with: "://".utf8) else { return false }
+        let authority = String(Substring(afterScheme.dropFirst(3)))
         return host?.lowercased() == authority.lowercased() || isLoopback(authority)
     }
 

@@ -131,13 +131,23 @@ package final class RequestHead: Equatable, Sendable {
     /// parameter.
     package func queryItem(_ name: String) -> String? {
         guard !query.isEmpty else { return nil }
-        for item in query.utf8.split(separator: UInt8(ascii: "&")) {
-            let key = item.prefix { $0 != UInt8(ascii: "=") }
-            guard percentDecoded(key, plusIsSpace: true) == name else { continue }
-            let value = item[key.endIndex...].dropFirst()
-            return percentDecoded(value, plusIsSpace: true) ?? String(decoding: value, as: UTF8.self)
+        var query = query
+        return query.withUTF8 { bytes -> String? in
+            for item in bytes.split(separator: UInt8(ascii: "&")) {
+                let key = item.prefix { $0 != UInt8(ascii: "=") }
+                guard Self.decodedQueryPart(key) == name else { continue }
+                let value = item[key.endIndex...].dropFirst()
+                return Self.decodedQueryPart(value) ?? String(decoding: value, as: UTF8.self)
+            }
+            return nil
         }
-        return nil
+    }
+
+    /// Decodes a name or a value of the query. Returns `nil` if it is malformed or not UTF-8.
+    private static func decodedQueryPart(_ part: Slice<UnsafeBufferPointer<UInt8>>) -> String? {
+        let bytes = UnsafeBufferPointer(rebasing: part)
+        let hasEscapes = bytes.contains { $0 == UInt8(ascii: "%") || $0 == UInt8(ascii: "+") }
+        return hasEscapes ? percentDecoded(bytes, plusIsSpace: true) : String(decoding: bytes, as: UTF8.self)
     }
 }
 
