@@ -66,12 +66,13 @@ package struct TokenVerifier: Sendable {
     func payload(of token: String) throws(Refusal) -> [UInt8] {
         guard canVerify else { throw .authenticationFailed("this node has no key to verify tokens with") }
         guard token.utf8.count <= Self.maximumBytes else { throw .authenticationFailed("the token is too long") }
-        let parts = token.utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
+        let bytes = Array(token.utf8)
+        let parts = bytes.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
         guard parts.count == 3, let head = base64URLDecode(parts[0]), let claims = base64URLDecode(parts[1]),
             let signature = base64URLDecode(parts[2])
         else { throw .authenticationFailed("the token does not consist of three base64url parts") }
         let (key, algorithm) = try self.key(for: head)
-        let signed = token.utf8[..<parts[1].endIndex]
+        let signed = bytes[..<parts[1].endIndex]
         guard key.verifies(signature, of: Array(signed), using: algorithm) else {
             throw .authenticationFailed("the token's signature is not valid")
         }
