@@ -144,6 +144,16 @@ struct DeliveryBacklogTests {
         #expect(early + received() == Array(1...count))
     }
 
+    @Test("finds the records that are still in the mailbox")
+    func checkMailbox() {
+        #expect(!bench.shard.checkMailbox(takingAtMost: 2))
+        for number in 1...3 { _ = bench.ledger.publish([draft("\(number)")]) }
+        #expect(bench.shard.checkMailbox(takingAtMost: 2))
+        finish()
+        #expect(received() == [1, 2, 3])
+        #expect(!bench.shard.checkMailbox(takingAtMost: 2))
+    }
+
     @Test("delivers nothing past the fence, even for a request that needs a later record at once")
     func fence() {
         for number in 1...10 { _ = bench.ledger.publish([draft("\(number)")]) }

@@ -137,6 +137,15 @@ extension Shard {
         }
     }
 
+    /// Returns whether any records are waiting for delivery, even in the mailbox. If so, call
+    /// ``deliverStep(takingAtMost:at:into:)`` next.
+    ///
+    /// - Parameter count: the maximum number of records to move from the mailbox to the ``DeliveryBacklog``.
+    package func checkMailbox(takingAtMost count: Int) -> Bool {
+        deliverer.fillBacklog(takingAtMost: count)
+        return deliverer.isBehind
+    }
+
     /// Delivers the next few records, in sequence order. Records arrive in the event loop's mailbox, and then wait in
     /// the ``DeliveryBacklog`` until they are delivered.
     ///

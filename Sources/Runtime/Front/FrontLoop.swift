@@ -245,7 +245,17 @@ package final class FrontLoop {
         let isDeliveryUnderway = isBehind && isDeliveryDue
         shard.execute(requests, arrival: arrival, at: settings.clock(), into: &effects)
         // If the requests published messages, deliver them without waiting for a wakeup.
-        if isDeliveryUnderway { executeEffects() } else { deliver() }
+        if isDeliveryUnderway { executeEffects() } else { finishRequests() }
+    }
+
+    /// Performs the effects of the requests that just ran, and delivers the records that are still waiting. Usually
+    /// there are none, because the shard delivers messages when it publishes them.
+    private func finishRequests() {
+        if isExecuting || !waitingInputs.isEmpty || shard.checkMailbox(takingAtMost: DeliveryTurn.slice) {
+            deliver()
+        } else {
+            executeEffects()
+        }
     }
 
     /// Whether records are waiting for delivery on this loop.
@@ -279,7 +289,7 @@ package final class FrontLoop {
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
         // now. The time that this takes counts as part of this client's turn.
-        if isDeliveryUnderway, count == requests.count { executeEffects() } else { deliver() }
+        if isDeliveryUnderway, count == requests.count { executeEffects() } else { finishRequests() }
     }
 
     /// If the loop is polling its mailbox, passes the waiting messages to the broker now. Messages can be waiting
