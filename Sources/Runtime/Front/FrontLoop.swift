@@ -67,6 +67,8 @@ package final class FrontLoop {
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
     private var isExecuting = false
+    /// Whether the shard has received input since ``deferringEffects(_:)`` began.
+    private var hasDeferredInput = false
     private var turn = DeliveryTurn()
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
@@ -339,6 +341,7 @@ package final class FrontLoop {
         // after this method returns, where the time limit below cannot measure them. So deliver just one step, or
         // nothing if the loop is already behind.
         guard !isExecuting else {
+            hasDeferredInput = true
             return !isBehind && shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: now, into: &effects)
         }
         turn.startSlice(at: now.monotonic)
@@ -485,15 +488,15 @@ package final class FrontLoop {
     /// Runs `body`, and then performs the I/O that the broker requested during `body`. Do not call this method from
     /// `executeEffects()`, which performs that I/O.
     func deferringEffects(_ body: () -> Void) {
-        isExecuting = true
+        (isExecuting, hasDeferredInput) = (true, false)
         body()
         isExecuting = false
-        executeEffects()
+        if hasDeferredInput || !effects.isEmpty { executeEffects() }
     }
 
     /// Performs the effects (I/O actions) that the broker has requested, until none are left.
     private func executeEffects() {
-        guard !isExecuting else { return }
+        guard !isExecuting else { return hasDeferredInput = true }
         isExecuting = true
         repeat {
             while !effects.isEmpty {
