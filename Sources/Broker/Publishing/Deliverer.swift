@@ -95,6 +95,7 @@ final class Deliverer: RecordDeliverer {
         let batch = backlog.records
         var touched: [TopicIndex] = []
         var next = backlog.start
+        if !hasReceivers { next = context.topics.skipUnreadMessages(in: batch, from: next, through: last) }
         let costlyChecks = context.settings.lag.costlyChecks
         while next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last {
             var item = batch[next]
