@@ -29,6 +29,9 @@ package protocol Ledger: AnyObject {
     /// same order.
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>]
 
+    /// Like ``publish(_:)``, but appends the results to an array that the caller can reuse.
+    func publish(_ drafts: [Draft], into results: inout [Result<Receipt, Refusal>])
+
     /// Creates a topic.
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal>
 
@@ -164,6 +167,11 @@ extension Ledger {
     /// Does nothing by default. A ledger needs the count only if it estimates how long the event loop will take to
     /// apply pending topic changes.
     package func setWildcardCount(_ count: Int) {}
+
+    /// The default copies the results of ``publish(_:)``.
+    package func publish(_ drafts: [Draft], into results: inout [Result<Receipt, Refusal>]) {
+        results += publish(drafts)
+    }
 
     /// The default for ledgers that defer no work.
     package func endTurn() {}

@@ -5,6 +5,8 @@ import Model
 package struct PublishBatch {
     package var drafts: [Draft] = []
     var entries: [Entry] = []
+    /// The sequencer's answer to each draft; empty until the batch is sequenced.
+    var results: [Result<Receipt, Refusal>] = []
     /// The tables from which this batch deletes rows. To delete a row, the shard must first read it. The shard passes
     /// the batch to the sequencer, and then starts reading the rows from these tables.
     var removals: Set<TopicName> = []
@@ -43,6 +45,7 @@ package struct PublishBatch {
     mutating func removeAll() {
         drafts.removeAllForReuse()
         entries.removeAllForReuse()
+        results.removeAllForReuse()
         removals = []
     }
 }

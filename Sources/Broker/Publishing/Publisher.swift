@@ -122,16 +122,16 @@ final class Publisher {
     func sequence(_ batch: inout PublishBatch, _ turn: inout Turn) {
         defer { batch.removeAll() }
         guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
-        let results = batch.drafts.isEmpty ? [] : context.ledger.publish(batch.drafts)
-        precondition(results.count == batch.drafts.count, "a sequencer answers every draft")
-        if monitoring.isTracing { monitoring.trace(batch, results, &turn) }
+        if !batch.drafts.isEmpty { context.ledger.publish(batch.drafts, into: &batch.results) }
+        precondition(batch.results.count == batch.drafts.count, "a sequencer answers every draft")
+        if monitoring.isTracing { monitoring.trace(batch, batch.results, &turn) }
         var next = 0
         for entry in batch.entries {
             if let refusal = entry.refusal {
                 turn.refuse(refusal, entry.connection, entry.reference)
                 continue
             }
-            acknowledge(entry, results[next], &turn)
+            acknowledge(entry, batch.results[next], &turn)
             next += 1
         }
         if next > 0 { deliverer.deliverPending(&turn) }

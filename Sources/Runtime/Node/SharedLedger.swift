@@ -283,21 +283,32 @@ package final class LoopLedger: Ledger, Sendable {
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
 
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
-        if let reason = shared.unavailableReason { return drafts.map { _ in .failure(.unavailable(reason)) } }
+        var results: [Result<Receipt, Refusal>] = []
+        publish(drafts, into: &results)
+        return results
+    }
+
+    package func publish(_ drafts: [Draft], into results: inout [Result<Receipt, Refusal>]) {
+        if let reason = shared.unavailableReason {
+            return results.append(contentsOf: repeatElement(.failure(.unavailable(reason)), count: drafts.count))
+        }
         let now = shared.now
         let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
         // If no publisher is waiting for a disk sync, deliver the messages before waking the log thread. Otherwise the
         // log thread could take this event loop's CPU core and delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
-        return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
+        shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
             batch.reserveCapacity(drafts.count)
-            return drafts.map { draft in
+            for draft in drafts {
                 // Refuse a message with metadata while any live node runs an older version that does not support
                 // metadata. Replication to that node would be stuck at this message until the node is upgraded.
-                guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
-                return sequencer.publish(draft, at: now, into: &batch)
-                    .mapError { Refusal($0, draft.topic, key: draft.key) }
+                guard draft.metadata == nil || allowsMetadata else {
+                    results.append(.failure(Self.upgradeNeeded))
+                    continue
+                }
+                let result = sequencer.publish(draft, at: now, into: &batch)
+                results.append(result.mapError { Refusal($0, draft.topic, key: draft.key) })
             }
         }
     }
