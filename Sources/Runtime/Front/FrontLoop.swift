@@ -43,6 +43,7 @@ package final class FrontLoop {
     /// Swift's exclusivity checks are off for this property. That is safe: `FlushQueue` never calls back into other
     /// code, so two accesses cannot overlap.
     @exclusivity(unchecked) var flushQueue = FlushQueue()
+    var spareQueues = SpareQueues()
     let directSender: DirectSender
     let sessionlessChannels = SessionlessChannels()
     let lingering: LingeringSockets

@@ -27,10 +27,11 @@ extension ClientConnection {
         sendOrScheduleQueue()
     }
 
-    /// Whether a frame with `count` bytes of payload can join the last queued buffer. That saves two allocations for
-    /// each reply to a client that has many requests in flight.
+    /// Whether a frame with `count` bytes of payload can join the last queued buffer, or a spare buffer if the queue is
+    /// empty. The frame then needs no allocation.
     func canExtendLastBuffer(by count: Int) -> Bool {
-        guard stage == .open, let connection, backlog == nil, !isCongested, outbound.hasRoomInLastBuffer(for: count)
+        guard stage == .open, let connection, backlog == nil, !isCongested, outbound.hasRoomInLastBuffer(for: count),
+            !outbound.queue.isEmpty || transport != nil
         else { return false }
         // Older frames for this connection may still be waiting in a batch that it shares with other subscribers. In
         // that case, do not extend the buffer, or the new frame would be sent before the older ones.
@@ -41,6 +42,10 @@ extension ClientConnection {
     ///
     /// - Returns: the size of the frame in bytes.
     func extendLastBuffer(_ write: (inout ByteBuffer) -> Void) -> Int {
+        if outbound.queue.isEmpty {
+            if let connection { loop.directSender.disallow(connection) }
+            outbound.queue = loop.spareQueues.borrow()
+        }
         let size = outbound.extendLastBuffer(write)
         count(size, 1)
         sendOrScheduleQueue()
@@ -127,7 +132,11 @@ extension ClientConnection {
             let size = gathered.reduce(0) { $0 + $1.readableBytes }
             switch sendDirectly(gathered, to: descriptor) {
             case .taken(let count):
-                outbound.drop(count)
+                if count == outbound.queuedBytes, count == outbound.unsharedBytes {
+                    loop.spareQueues.recycle(outbound.drain())
+                } else {
+                    outbound.drop(count)
+                }
                 if loop.resetIfShortOfMemory(descriptor, afterSending: count, to: self) { return closeBrokenSocket() }
                 if count < size { return writeToChannel() }
             case .broken: return closeBrokenSocket()

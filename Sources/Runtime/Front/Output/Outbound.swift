@@ -45,8 +45,12 @@ struct Outbound {
 
     /// Whether `count` bytes can be appended to the last buffer. The buffer must stay smaller than ``shortWrite``, and
     /// the queue must hold no bytes that are shared with other connections.
+    ///
+    /// An empty queue gets its buffer from ``SpareQueues``, but only for direct writes. Such a buffer can be much
+    /// larger than its content, so these buffers must not pile up in a channel.
     func hasRoomInLastBuffer(for count: Int) -> Bool {
-        !queue.isEmpty && unsharedBytes == queuedBytes && queue[queue.count - 1].readableBytes + count < Self.shortWrite
+        guard !queue.isEmpty else { return isDirect && count < Self.shortWrite }
+        return unsharedBytes == queuedBytes && queue[queue.count - 1].readableBytes + count < Self.shortWrite
     }
 
     /// Lets `write` append to the last buffer. Returns the number of new bytes.
