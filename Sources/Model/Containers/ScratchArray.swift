@@ -25,6 +25,8 @@ extension Array {
     /// Removes all elements, and keeps the memory. A large array is freed instead, so that one burst does not hold
     /// memory forever.
     @inlinable package mutating func removeAllForReuse() {
-        if capacity > Self.reusedCapacityLimit { self = [] } else if !isEmpty { removeAll(keepingCapacity: true) }
+        if capacity > Self.reusedCapacityLimit { self = [] }
+        // This is faster than `removeAll(keepingCapacity:)`, which destroys the elements with generic runtime code.
+        while !isEmpty { removeLast() }
     }
 }
