@@ -406,9 +406,8 @@ struct LogLoop: ~Copyable {
 
     private mutating func notifyDurable() {
         guard log.durableThrough > notifiedDurable, !hasFailed else { return }
-        let isAwaited = awaitedThrough > notifiedDurable
         notifiedDurable = log.durableThrough
-        observer.notify(.durable(through: notifiedDurable, isAwaited: isAwaited))
+        observer.notify(.durable(through: notifiedDurable))
     }
 
     /// Whether enough time has passed since the previous compaction, or enough records have arrived.

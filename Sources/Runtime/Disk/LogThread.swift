@@ -16,9 +16,8 @@ package protocol LogObserver: Sendable {
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
     package enum Notice: Sendable {
-        /// All records up to this local sequence number are synced to disk. `isAwaited` is false if no publisher was
-        /// waiting for this sync (see ``Sequenced/isSyncDeferred``).
-        case durable(through: UInt64, isAwaited: Bool)
+        /// All records up to this local sequence number are synced to disk.
+        case durable(through: UInt64)
         /// Records cannot be written at present. They stay queued, and the log retries every `retryInterval`.
         case stalled(StorageError)
         /// A sync has been running for longer than this duration. Publishes must be refused until it completes.

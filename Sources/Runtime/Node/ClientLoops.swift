@@ -23,13 +23,12 @@ final class ClientLoops: Sendable {
 
     /// Tells all loops that the records up to this local sequence number are synced. The loops then answer the
     /// publishers that wait for a `stored` ack.
-    ///
-    /// - Returns: whether a publisher on any loop waits for a `replicated` ack.
-    func reportDurable(through sequence: UInt64) -> Bool {
-        let all = all
+    func reportDurable(through sequence: UInt64) {
         for port in all { port.durable(through: sequence) }
-        return all.contains(where: \.replicas.isAwaited)
     }
+
+    /// Whether a publisher on any loop waits for a `replicated` ack.
+    var isReplicationAwaited: Bool { all.contains(where: \.replicas.isAwaited) }
 
     /// Tells all event loops that the records up to this local sequence number are replicated. The loops then answer
     /// the publishers that wait for a `replicated` ack.

@@ -63,6 +63,10 @@ package final class ControlDriver: Sendable {
         /// The records that have arrived since `inputs` was last appended to. They will be added to `inputs` as a
         /// single element, so that peers get them in one frame.
         private var records: [Sequenced] = []
+        /// The newest disk sync since `inputs` was last appended to. It will be added to `inputs` after `records`.
+        private var syncedThrough: UInt64?
+        /// The local sequence number of the newest change to the registry, until a queued sync covers it.
+        private var registryChange: UInt64?
         /// Whether a thread is processing the inbox or is about to.
         var isWakeRequested = false
         /// Whether this node has a replication connection to any peer.
@@ -84,14 +88,27 @@ package final class ControlDriver: Sendable {
             backlog = ControlBacklog(limit: byteLimit)
         }
 
-        var isEmpty: Bool { inputs.isEmpty && records.isEmpty }
+        var isEmpty: Bool { inputs.isEmpty && records.isEmpty && syncedThrough == nil }
 
         mutating func append(sequenced batch: [Sequenced]) {
             if records.isEmpty { records = batch } else { records += batch }
+            for index in batch.indices where batch[index].record.slot == .system {
+                registryChange = batch[index].sequence
+            }
+        }
+
+        /// Adds the report of a disk sync. Returns whether it is urgent.
+        mutating func append(syncedThrough sequence: UInt64) -> Bool {
+            syncedThrough = max(syncedThrough ?? 0, sequence)
+            let isUrgent = hasLanes || registryChange != nil
+            if let change = registryChange, change <= sequence { registryChange = nil }
+            if !isUrgent { hasQuietSync = true }
+            return isUrgent
         }
 
         mutating func append(_ more: [ControlPlane.Input]) {
             if !records.isEmpty { inputs.append(.sequenced(exchange(&records, with: []))) }
+            if let sequence = syncedThrough.take() { inputs.append(.synced(through: sequence)) }
             if inputs.isEmpty { inputs = more } else { inputs += more }
         }
 
@@ -103,7 +120,7 @@ package final class ControlDriver: Sendable {
             return exchange(&inputs, with: [])
         }
 
-        /// Removes and returns the records, but only if the inbox holds no other input.
+        /// Removes and returns the records, but only if no other input is queued before them.
         mutating func drainRecords() -> [Sequenced] {
             guard inputs.isEmpty else { return [] }
             recordBytes = 0
@@ -260,7 +277,7 @@ package final class ControlDriver: Sendable {
     /// another input wakes the loop.
     ///
     /// - Parameter bytes: approximate size of the batch in memory.
-    func enqueue(sequenced batch: [Sequenced], bytes: Int) -> Bool {
+    package func enqueue(sequenced batch: [Sequenced], bytes: Int) -> Bool {
         inbox.withLock { inbox in
             inbox.append(sequenced: batch)
             inbox.recordBytes += bytes
@@ -270,13 +287,11 @@ package final class ControlDriver: Sendable {
 
     /// Tells the control loop that all records up to a local sequence number are on disk.
     ///
-    /// The loop is woken only if a peer is connected or a publisher is waiting (`isAwaited`). Otherwise the loop finds
-    /// out the next time it wakes, for example after a call to ``wakeForPendingSync()``.
-    func synced(through sequence: UInt64, isAwaited: Bool) {
+    /// The loop is woken only if a peer is connected or the registry has changed. Otherwise the loop finds out the next
+    /// time it wakes, for example after a call to ``wakeForPendingSync()``.
+    package func synced(through sequence: UInt64) {
         let mustWake = inbox.withLock { inbox in
-            inbox.append([.synced(through: sequence)])
-            let isUrgent = isAwaited || inbox.hasLanes
-            if !isUrgent { inbox.hasQuietSync = true }
+            let isUrgent = inbox.append(syncedThrough: sequence)
             return inbox.requestWake(if: isUrgent)
         }
         if mustWake { wake() }
@@ -284,7 +299,7 @@ package final class ControlDriver: Sendable {
 
     /// Wakes the control loop if the log has finished a disk sync that the loop has not handled yet. Call this when a
     /// client starts to wait for replication.
-    func wakeForPendingSync() {
+    package func wakeForPendingSync() {
         if inbox.withLock({ $0.requestWake(if: $0.hasQuietSync) }) { wake() }
     }
 

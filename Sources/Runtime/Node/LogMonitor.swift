@@ -31,15 +31,12 @@ final class LogMonitor: LogObserver {
     func notify(_ notice: LogThread.Notice) {
         let control = state.withLock { $0.control }
         switch notice {
-        case .durable(let sequence, let isAwaited):
-            let isReplicationAwaited = loops.reportDurable(through: sequence)
-            control?.synced(through: sequence, isAwaited: isAwaited)
-            // Wake the control plane if a publisher is waiting for a `replicated` ack. If a publisher starts to wait
-            // later, its event loop wakes the control plane.
-            //
-            // `isAwaited` cannot replace `isReplicationAwaited`, because it reflects only the first attempt to publish.
-            // A client may ask for an ack only when it retries.
-            if isReplicationAwaited { control?.wakeForPendingSync() }
+        case .durable(let sequence):
+            loops.reportDurable(through: sequence)
+            control?.synced(through: sequence)
+            // This check must come after the sync is queued. If a publisher starts to wait after the check, its event
+            // loop then finds the sync and wakes the control plane.
+            if loops.isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])
             ledger.setDiskProblem("this node's disk cannot be written: \(error)", allowsDeletions: error == .full)

@@ -31,7 +31,7 @@ struct LogThreadTests {
         }
 
         func durable(_ sequence: UInt64) -> Bool {
-            first { if case .durable(let through, _) = $0, through >= sequence { true } else { nil } } ?? false
+            first { if case .durable(let through) = $0, through >= sequence { true } else { nil } } ?? false
         }
     }
 
@@ -136,11 +136,8 @@ struct LogThreadTests {
         }
         #expect(try read(thread, through: 4)?.get().sequences == [2, 3, 4], "written, and to be read, at once")
         thread.append([author.message()])
-        let next = notices.first {
-            if case .durable(let through, let isAwaited) = $0 { (through, isAwaited) } else { nil }
-        }
-        #expect(
-            next?.0 == 5 && next?.1 == true, "the first sync after them is the one for the last, which is waited for")
+        let next = notices.first { if case .durable(let through) = $0 { through } else { nil } }
+        #expect(next == 5, "the first sync after them is the one for the last, which is waited for")
         thread.close()
     }
 
@@ -152,10 +149,8 @@ struct LogThreadTests {
         #expect(notices.durable(1))
         let message = author.message()
         thread.append([Sequenced(sequence: message.sequence, record: message.record, isSyncDeferred: true)])
-        let next = notices.first {
-            if case .durable(let through, let isAwaited) = $0 { (through, isAwaited) } else { nil }
-        }
-        #expect(next?.0 == 2 && next?.1 == false)
+        let next = notices.first { if case .durable(let through) = $0 { through } else { nil } }
+        #expect(next == 2)
         thread.close()
     }
 
@@ -269,7 +264,7 @@ struct LogThreadTests {
         // first.
         var (isDurable, hasRecovered) = (false, false)
         _ = notices.first { notice -> Bool? in
-            if case .durable(13, _) = notice { isDurable = true }
+            if case .durable(13) = notice { isDurable = true }
             if case .recovered = notice { hasRecovered = true }
             return isDurable && hasRecovered ? true : nil
         }

@@ -79,7 +79,7 @@ struct SlowReadTests {
         let thread = try start(reader, count: count)
         let message = author.message(.second, topic: Self.other)
         thread.append([message])
-        let isSynced = isNotified { if case .durable(message.sequence, _) = $0 { true } else { false } }
+        let isSynced = isNotified { if case .durable(message.sequence) = $0 { true } else { false } }
         #expect(isSynced)
         gate.put(true)
         var all: [[UInt64]?] = []

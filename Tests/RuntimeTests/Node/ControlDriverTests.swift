@@ -11,8 +11,11 @@ import Testing
 struct ControlDriverTests {
     private static let peer = LinkSample.identity(2)
 
-    /// Runs `body` with a driver that has a lane to a peer. The driver's loop is blocked until `body` opens the gate.
-    private func withBlockedLoop(_ body: (ControlDriver, RecordingHost, LinkGate) throws -> Void) async throws {
+    /// Runs `body` with a driver whose loop is blocked until `body` opens the gate. The node's own disk is enough for
+    /// a record to count as replicated.
+    private func withBlockedLoop(
+        hasLane: Bool = true, _ body: (ControlDriver, RecordingHost, LinkGate) throws -> Void
+    ) async throws {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
         let link = try TestBus(1)
         defer { link.bus.close() }
@@ -24,7 +27,7 @@ struct ControlDriverTests {
             membership: Membership(
                 local: local, settings: MembershipSettings(), random: RandomSource(seed: 1), at: now.monotonic),
             replication: Replication(
-                settings: ReplicationSettings(), own: origin, vector: VersionVector(), sequence: 0, members: 2))
+                settings: ReplicationSettings(), own: origin, vector: VersionVector(), sequence: 0, members: 1))
         let shared = SharedLedger(
             sequencer: Sequencer(start: SequencerStart(origin: origin)), loops: 1, clock: { now.wall },
             queues: UnreadQueues())
@@ -34,7 +37,7 @@ struct ControlDriverTests {
             logger: Logger(label: "test"), byteLimit: 1 << 20)
         let (host, gate) = (RecordingHost(bus: link.bus), LinkGate())
         driver.start(host)
-        driver.post(.opened(Self.peer.node, boot: Self.peer.boot, version: LaneFrame.formatVersion))
+        if hasLane { driver.post(.opened(Self.peer.node, boot: Self.peer.boot, version: LaneFrame.formatVersion)) }
         try await driver.inspect { _, _ in }
         let isBlocked = LinkRecorder<Bool>()
         group.next().execute {
@@ -70,6 +73,32 @@ struct ControlDriverTests {
         }
     }
 
+    @Test("merges the syncs of a node without peers, and processes them when a publisher waits for replicas")
+    func quietSyncs() async throws {
+        try await withBlockedLoop(hasLane: false) { driver, host, gate in
+            for sequence in [1, 3, 2] as [UInt64] { driver.synced(through: sequence) }
+            driver.wakeForPendingSync()
+            gate.open()
+            let first = try host.replicated.await("the syncs are processed") { $0.first }
+            #expect(first == 3)
+        }
+    }
+
+    @Test("wakes the loop of a node without peers only for the sync of a registry change", arguments: [false, true])
+    func urgentSyncs(changesRegistry: Bool) async throws {
+        try await withBlockedLoop(hasLane: false) { driver, _, _ in
+            if changesRegistry {
+                let record = Record(
+                    origin: Origin(node: Self.peer.node, epoch: Epoch(rawValue: 1)), slot: .system, position: 1,
+                    time: .zero, seen: 0, body: .member(MemberRecord(node: Self.peer.node, name: "two")))
+                _ = driver.enqueue(sequenced: [Sequenced(sequence: 1, record: record)], bytes: 128)
+            }
+            driver.synced(through: 1)
+            let wasWoken = !driver.enqueue([.tick])
+            #expect(wasWoken == changesRegistry)
+        }
+    }
+
     @Test("drops frames while too many wait, and accepts them when the peer resends them")
     func fullOfFrames() async throws {
         try await withBlockedLoop { driver, host, gate in
@@ -99,10 +128,11 @@ struct ControlDriverTests {
     }
 }
 
-/// Records the first byte of each message for an event loop, and ignores all other requests.
+/// Records the first byte of each message for an event loop, and what is replicated. Ignores all other requests.
 private final class RecordingHost: ControlPlaneHost {
     let bus: NanomsgBus
     let delivered = LinkRecorder<UInt8>()
+    let replicated = LinkRecorder<UInt64>()
 
     init(bus: NanomsgBus) { self.bus = bus }
 
@@ -112,7 +142,7 @@ private final class RecordingHost: ControlPlaneHost {
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void) {}
     func restore(_ records: [Record]) {}
     func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {}
-    func reportReplicated(through sequence: UInt64) {}
+    func reportReplicated(through sequence: UInt64) { replicated.record([sequence]) }
     func reportPresence(_ events: [PresenceEvent]) {}
     func reportPeers(_ peers: LivingPeers) {}
     func reportLowestWireVersion(_ version: UInt8) {}
