@@ -22,9 +22,9 @@ def measured(tmp_path_factory):
     reference = tmp_path_factory.mktemp("bench") / "sendloop"
     subprocess.run(["cc", "-O2", "-o", reference, BENCH / "sendloop.c", "-lcrypto"], check=True)
 
-    def run(*arguments):
+    def run(*arguments, only="roost,loop in C"):
         done = subprocess.run(
-            [sys.executable, BENCH / "loads.py", *arguments, "--rounds", "1", "--only", "roost,loop in C"],
+            [sys.executable, BENCH / "loads.py", *arguments, "--rounds", "1", "--only", only],
             env={**os.environ, "SENDLOOP_BINARY": str(reference), "TMPDIR": FOLDER},
             stdout=subprocess.PIPE, text=True, timeout=LIMIT, check=True,
         )  # fmt: skip
@@ -46,6 +46,11 @@ def measured(tmp_path_factory):
 )
 def test_a_load_measures_both_kinds_of_topics_and_the_reference(measured, load):
     assert measured(*load.split()) == [DISK, MEMORY, LOOP, MQTT]
+
+
+def test_uwebsockets_is_measured_if_it_is_installed_and_skipped_otherwise(measured):
+    rows = measured("storm", "--connections", "2", only="loop in C,uWebSockets")
+    assert rows == ([LOOP, "uWebSockets"] if (ROOT / ".build/uwebsockets").exists() else [LOOP])
 
 
 def test_history_memory_measures_messages_and_then_topics(measured):

@@ -12,7 +12,7 @@ import subprocess
 import time
 from functools import partial
 
-from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, SendLoop
+from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, SendLoop, UWebSockets
 
 #: The only load whose latencies are meaningful.
 RATE = "100 subscribers, 200 messages/s"
@@ -130,11 +130,14 @@ def show_load(title, reports):
         "bytes each": lambda r: r["bytesRead"] / r["deliveries"],
         "per read": lambda r: r["deliveries"] / r["reads"],
     }
+    cpu = figures["CPU s per million"]
+    if uwebsockets := median(reports.get(UWebSockets.name), cpu):
+        figures["CPU ÷ uWebSockets"] = lambda r: cpu(r) / uwebsockets
     base = {name: median(reports.get(SendLoop.name), get) for name, get in figures.items()}
     rows = [[title, *figures, ""]]
     for server, runs in reports.items():
         complaints = sorted({run["complaint"] for run in runs if run["complaint"]})
-        digits = {"CPU s per million": 3, "per read": 1}
+        digits = {"CPU s per million": 3, "per read": 1, "CPU ÷ uWebSockets": 2}
         cells = []
         for name, get in figures.items():
             reference = base[name] if name in ("CPU s per million", "p50 µs", "p99 µs") else None
@@ -179,7 +182,7 @@ def prepare_servers(options, has_deliveries=True):
     candidates.append(SendLoop(server_core))
     if has_deliveries:
         candidates.append(SendLoop(server_core, extra=ENVELOPE))
-    candidates += [RoostMQTT(server_core), Mosquitto(server_core), Nchan(server_core), Nats(server_core)]
+    candidates += [kind(server_core) for kind in (RoostMQTT, UWebSockets, Mosquitto, Nchan, Nats)]
     servers = []
     for server in candidates:
         if options.only and not any(word in server.name for word in options.only.split(",")):

@@ -133,6 +133,7 @@ def time_to_reconnect(count, server):
 
 
 def history_memory(servers, options):
+    servers = [server for server in servers if server.can_retain]
     for server in servers:
         server.retains = True
     if options.messages:

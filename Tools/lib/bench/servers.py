@@ -31,6 +31,8 @@ class Server:
     publisher = None
     #: Whether the server can retain any number of messages of one topic.
     has_history = True
+    #: Whether the server can retain at least one message of each topic.
+    can_retain = True
 
     def __init__(self, core):
         self.core = core
@@ -187,6 +189,25 @@ class SendLoop(Server):
 
     def command(self, folder):
         return [self.program, self.port, self.extra]
+
+
+class UWebSockets(Server):
+    """The library uWebSockets in a small C program, which Tools/bench has compiled."""
+
+    name = "uWebSockets"
+    flags = SendLoop.flags
+    publisher = PlainPublisher
+    has_history = can_retain = False
+    program = ROOT / ".build/uwebsockets"
+
+    def missing(self):
+        return None if self.program.exists() else "it needs x86-64, a C compiler, libuv1, and socketify from PyPI"
+
+    def version(self):
+        return "from " + (ROOT / ".build/socketify/installed.txt").read_text().strip()
+
+    def command(self, folder):
+        return [self.program, self.port]
 
 
 class Mosquitto(Server):
