@@ -21,11 +21,13 @@ def measured(tmp_path_factory):
     """A function that runs a load, and returns the names of the rows that have only numbers: no gap and no error."""
     reference = tmp_path_factory.mktemp("bench") / "sendloop"
     subprocess.run(["cc", "-O2", "-o", reference, BENCH / "sendloop.c", "-lcrypto"], check=True)
+    storm = reference.with_name("storm")
+    subprocess.run(["cc", "-o", storm, BENCH / "storm.c"], check=True)
 
     def run(*arguments, only="roost,loop in C"):
         done = subprocess.run(
             [sys.executable, BENCH / "loads.py", *arguments, "--rounds", "1", "--only", only],
-            env={**os.environ, "SENDLOOP_BINARY": str(reference), "TMPDIR": FOLDER},
+            env={**os.environ, "SENDLOOP_BINARY": str(reference), "STORM_BINARY": str(storm), "TMPDIR": FOLDER},
             stdout=subprocess.PIPE, text=True, timeout=LIMIT, check=True,
         )  # fmt: skip
         print(done.stdout)
@@ -41,7 +43,7 @@ def measured(tmp_path_factory):
         "rooms --rooms 5 --members 3 --seconds 0.5 --interleave",
         "publish --in-flight 4 --seconds 0.1",
         "connect --connections 20",
-        "storm --connections 20",
+        "storm --connections 150",
     ],
 )
 def test_a_load_measures_both_kinds_of_topics_and_the_reference(measured, load):

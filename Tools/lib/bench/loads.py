@@ -2,6 +2,7 @@
 server in turn. Prints medians, and ratios to the send() loop in C."""
 
 import argparse
+import os
 import subprocess
 import time
 from functools import partial
@@ -10,7 +11,8 @@ from operator import itemgetter
 from compare import (
     add_server_options, bench, bench_interleaved, cell, measure, median, prepare_servers, show, show_load,
 )  # fmt: skip
-from servers import BINARY, SendLoop
+from publishers import MESSAGE
+from servers import BINARY, ROOT, SendLoop
 
 #: The number of requests in one write while a server is filled with messages or topics.
 BATCH = 200
@@ -18,6 +20,8 @@ BATCH = 200
 WARM_UP = 0.25
 #: The number of connections that are being opened at the same time.
 AT_ONCE = 128
+#: The program that Tools/bench has compiled from storm.c.
+STORM_CLIENT = os.environ.get("STORM_BINARY", ROOT / ".build/storm")
 
 
 def show_figures(title, reports, ratios=()):
@@ -116,19 +120,40 @@ def cost_of_connect(count, server):
 
 def storm(servers, options):
     reports = measure(servers, partial(time_to_reconnect, options.connections), options.rounds)
-    show_figures(f"{options.connections:,} clients reconnect", reports, ["ms for all"])
+    title = f"{options.connections:,} clients reconnect"
+    show_figures(title, reports, ["ms to connect", "ms to reconnect", "CPU µs each"])
 
 
 def time_to_reconnect(count, server):
-    report = bench(["storm", "--subscribers", count, "--rounds", 2, "--at-once", AT_ONCE], server)
-    if report["complaint"]:
-        raise RuntimeError(report["complaint"])
-    reconnect = report["openings"][-1]
+    def subscribe_all():
+        print(file=client.stdin, flush=True)
+        if not (line := client.stdout.readline()):
+            raise RuntimeError(client.stderr.read().strip())
+        return map(float, line.split())
+
+    with server.publisher(server) as publisher:
+        publisher.create(["room"])
+        steps = [part.hex() for step in publisher.subscription_steps("room") for part in step]
+    command = [*map(str, [STORM_CLIENT, server.port, count, AT_ONCE]), MESSAGE.hex(), *steps]
+    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+    with subprocess.Popen(command, **pipes, text=True, errors="replace") as client:
+        first, *_ = subscribe_all()
+        timer = CPUTimer(server)
+        seconds, client_seconds, p50, p99 = subscribe_all()
+        cpu = timer.per(count)
+        # The client succeeds only if every connection receives this message.
+        with server.publisher(server) as publisher:
+            publisher.publish(["room"])
+            _, errors = client.communicate()
+    if client.returncode:
+        raise RuntimeError(errors.strip())
     return {
-        "ms for all": reconnect["seconds"] * 1e3,
-        "p50 ms": reconnect["latency"]["p50"] / 1e3,
-        "p99 ms": reconnect["latency"]["p99"] / 1e3,
-        "refused": report["turnedAway"],
+        "ms to connect": first * 1e3,
+        "ms to reconnect": seconds * 1e3,
+        "p50 ms": p50 * 1e3,
+        "p99 ms": p99 * 1e3,
+        **cpu,
+        "client, % of a core": round(client_seconds / seconds * 100),
     }
 
 

@@ -1,5 +1,6 @@
 """WebSocket clients for loads without subscribers, one for each protocol. `roost bench` cannot run these loads, because
-it waits for deliveries. These clients wait for an acknowledgement of each message instead."""
+it waits for deliveries. These clients wait for an acknowledgement of each message instead. They also provide the
+requests that the client in storm.c sends."""
 
 import json
 import socket
@@ -11,6 +12,15 @@ from wire import masked, whole
 #: As a JSON string, this text has 128 bytes.
 TEXT = "x" * 126
 MESSAGE = json.dumps(TEXT).encode()
+UPGRADED = b"HTTP/1.1 101 "
+
+
+def upgrade(path, headers=""):
+    """The request that opens a WebSocket connection."""
+    return (
+        f"GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{headers}"
+        "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    ).encode()
 
 
 class Publisher:
@@ -46,6 +56,10 @@ class Publisher:
         """Fails if the server does not retain the expected number of messages. Does nothing unless a subclass overrides
         it."""
 
+    def subscription_steps(self, topic):
+        """How a new connection subscribes: pairs of a request, and bytes that occur in the successful reply."""
+        raise NotImplementedError
+
     def _encode(self, topic):
         raise NotImplementedError
 
@@ -59,15 +73,12 @@ class Publisher:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # Closing with a reset frees the port at once. Some loads open more connections than there are ports.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        self._socket.sendall(
-            f"GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{headers}"
-            "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n".encode()
-        )
+        self._socket.sendall(upgrade(path, headers))
         self._received = b""
         while b"\r\n\r\n" not in self._received:
             self._receive()
         head, self._received = self._received.split(b"\r\n\r\n", 1)
-        if b" 101 " not in head:
+        if UPGRADED not in head:
             raise RuntimeError(f"the upgrade was refused: {head[:300]!r}")
 
     def _receive(self):
@@ -120,6 +131,9 @@ class LivePublisher(Publisher):
         if retained != count + 1:
             raise RuntimeError(f"{retained} of {count + 1} messages are retained")
 
+    def subscription_steps(self, topic):
+        return [(upgrade("/live"), UPGRADED), (masked(self.opcode, self._request("subscribe", topic)), b'"ok":true')]
+
     def _encode(self, topic):
         return self._request("publish", topic, message=TEXT)
 
@@ -142,6 +156,9 @@ class PlainPublisher(Publisher):
                 self._connect(self._path(topic))
                 self._topic = topic
             super().publish([topic], count)
+
+    def subscription_steps(self, topic):
+        return [(upgrade(f"/sub/{topic}"), UPGRADED)]
 
     def _path(self, topic):
         return f"/log/{topic}" if self.server.retains else f"/ack/{topic}"
@@ -166,12 +183,21 @@ class MQTTPublisher(Publisher):
     """MQTT 3.1.1 at quality of service 1. All packets have the identifier 1, which mosquitto accepts."""
 
     ack = b"\x40\x02\x00\x01"
+    _headers = "Sec-WebSocket-Protocol: mqtt\r\n"
+    #: CONNECT with a clean session and without keep-alive (§3.1).
+    _greeting = masked(Publisher.opcode, b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x00\x00\x00")
 
     def __enter__(self):
-        self._connect("/mqtt", "Sec-WebSocket-Protocol: mqtt\r\n")
-        # CONNECT with a clean session and without keep-alive (§3.1), then CONNACK (§3.2).
-        self._exchange(masked(self.opcode, b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x00\x00\x00"), b"\x20\x02\x00\x00")
+        self._connect("/mqtt", self._headers)
+        # The reply is CONNACK (§3.2).
+        self._exchange(self._greeting, b"\x20\x02\x00\x00")
         return self
+
+    def subscription_steps(self, topic):
+        # SUBSCRIBE at quality of service 0 (§3.8), then SUBACK (§3.9).
+        body = b"\x00\x01" + len(topic).to_bytes(2, "big") + topic.encode() + b"\x00"
+        subscribe = masked(self.opcode, bytes([0x82, len(body)]) + body)
+        return [(upgrade("/mqtt", self._headers), UPGRADED), (self._greeting + subscribe, b"\x90\x03\x00\x01\x00")]
 
     def _encode(self, topic):
         body = len(topic).to_bytes(2, "big") + topic.encode() + b"\x00\x01" + MESSAGE
@@ -194,6 +220,10 @@ class NatsPublisher(Publisher):
             self._exchange(masked(self.opcode, request.encode()), b'"created"')
             self.ack = b'"seq"'
         return self
+
+    def subscription_steps(self, topic):
+        request = f'CONNECT {{"verbose":false}}\r\nSUB bench.{topic} 1\r\nPING\r\n'
+        return [(upgrade("/"), UPGRADED), (masked(self.opcode, request.encode()), b"PONG")]
 
     def _encode(self, topic):
         reply = " reply" if self.server.retains else ""
