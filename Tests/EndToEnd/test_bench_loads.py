@@ -60,6 +60,11 @@ def test_history_memory_measures_messages_and_then_topics(measured):
     assert rows == [DISK, LOOP] + [DISK, MEMORY, LOOP, MQTT]
 
 
+def test_a_publisher_is_measured_with_and_without_readers_of_history(measured):
+    rows = measured("readers", "--readers", "2", "--messages", "450", "--seconds", "0.1")
+    assert rows == ["no readers", "slow readers", "fast readers"]
+
+
 def test_a_baseline_runs_the_second_program(measured, tmp_path):
     baseline, calls = tmp_path / "baseline", tmp_path / "calls"
     baseline.write_text(f'#!/bin/sh\necho "$1" >>"{calls}"\nexec "{BINARY}" "$@"\n')

@@ -6,12 +6,14 @@ import os
 import subprocess
 import time
 from functools import partial
+from itertools import pairwise
 from operator import itemgetter
 
 from compare import (
     add_server_options, bench, bench_interleaved, cell, measure, median, prepare_servers, show, show_load,
 )  # fmt: skip
-from publishers import MESSAGE
+from publishers import MESSAGE, LivePublisher
+from readers import Reader, reading
 from servers import BINARY, ROOT, SendLoop
 
 #: The number of requests in one write while a server is filled with messages or topics.
@@ -20,14 +22,16 @@ BATCH = 200
 WARM_UP = 0.25
 #: The number of connections that are being opened at the same time.
 AT_ONCE = 128
+#: The kinds of readers of history, and the most bytes that each reader takes in a second.
+READER_SPEEDS = {"no readers": 0, "slow readers": 1e6, "fast readers": 100e6}
 #: The program that Tools/bench has compiled from storm.c.
 STORM_CLIENT = os.environ.get("STORM_BINARY", ROOT / ".build/storm")
 
 
-def show_figures(title, reports, ratios=()):
+def show_figures(title, reports, ratios=(), reference=SendLoop.name):
     """Prints a table of reports that map column names to numbers. The columns in `ratios` also have their ratio."""
     columns = next((list(runs[0]) for runs in reports.values() if runs), [])
-    base = {column: median(reports.get(SendLoop.name), itemgetter(column)) for column in ratios}
+    base = {column: median(reports.get(reference), itemgetter(column)) for column in ratios}
     rows = [[title, *columns]]
     for server, runs in reports.items():
         values = {column: median(runs, itemgetter(column)) for column in columns}
@@ -214,6 +218,49 @@ def cost_of_topics(count, seconds, server):
     return {**growth(server, before, count), "idle, % of a core": idle * 100}
 
 
+def readers(servers, options):
+    servers = [server for server in servers if server.publisher is LivePublisher and server.has_history]
+    for name, runs in measure(servers, partial(effect_of_readers, options), options.rounds).items():
+        reports = {kind: [run[kind] for run in runs] for kind in READER_SPEEDS}
+        title = f"{name}, ack {options.ack}, {options.in_flight:,} in flight"
+        show_figures(title, reports, ["messages/s", "p50 ms", "p99 ms"], reference="no readers")
+
+
+def effect_of_readers(options, server):
+    """Fills a topic, and then publishes to it beside each kind of readers. Returns a report for each kind."""
+    with LivePublisher(server) as publisher:
+        publisher.create(["room"])
+        for batch in batches(options.messages):
+            publisher.publish(["room"], len(batch))
+        publisher.check_retained("room", options.messages)
+    reports = {}
+    for kind, speed in READER_SPEEDS.items():
+        clients = [Reader(server, "room", options.messages, speed) for _ in range(options.readers if speed else 0)]
+        with reading(clients), LivePublisher(server, ack=options.ack) as publisher:
+            # The warm-up is long, because a reader is slow for the node only when the socket's buffers are full.
+            ack_latencies(publisher, options.in_flight, options.seconds)
+            used, read = server.cpu_seconds(), sum(client.bytes_read for client in clients)
+            latencies = sorted(ack_latencies(publisher, options.in_flight, options.seconds))
+            seconds = sum(latencies)
+            reports[kind] = {
+                "messages/s": round(len(latencies) * options.in_flight / seconds),
+                "p50 ms": latencies[len(latencies) // 2] * 1e3,
+                "p99 ms": latencies[len(latencies) * 99 // 100] * 1e3,
+                "MB/s read": (sum(client.bytes_read for client in clients) - read) / seconds / 1e6,
+                "server, % of a core": round((server.cpu_seconds() - used) / seconds * 100),
+            }
+    return reports
+
+
+def ack_latencies(publisher, in_flight, seconds):
+    """Publishes one batch after another. Returns the seconds that each batch waited for its last ack."""
+    times = [time.monotonic()]
+    while times[-1] - times[0] <= seconds:
+        publisher.publish(["room"], in_flight)
+        times.append(time.monotonic())
+    return [end - start for start, end in pairwise(times)]
+
+
 def parse_options():
     parser = argparse.ArgumentParser(prog="Tools/bench")
     commands = parser.add_subparsers(required=True)
@@ -242,6 +289,12 @@ def parse_options():
     command.add_argument("--topics", type=int, default=100_000, help="number of topics; 0 skips this part")
     # A node applies retention every 10 s, and the idle time must include this work.
     command.add_argument("--seconds", type=float, default=10, help="how long to measure the idle server")
+    command = add(readers)
+    command.add_argument("--readers", type=int, default=10, help="clients that read the history")
+    command.add_argument("--messages", type=int, default=200_000, help="messages in the history")
+    command.add_argument("--in-flight", type=int, default=64, help="messages in each write of the publisher")
+    command.add_argument("--ack", choices=["accepted", "stored"], default="stored", help="the publisher's ack")
+    command.add_argument("--seconds", type=float, default=2, help="duration of each measurement")
     return parser.parse_args()
 
 
@@ -249,7 +302,8 @@ def main():
     options = parse_options()
     servers = prepare_servers(options, has_deliveries=options.load is rooms)
     method = "in short turns" if options.load is rooms and options.interleave else f"medians of {options.rounds}"
-    print(f"128-byte messages over WebSocket, {method}; in parentheses the ratio to the loop in C.\n", flush=True)
+    reference = "no readers" if options.load is readers else "the loop in C"
+    print(f"128-byte messages over WebSocket, {method}; in parentheses the ratio to {reference}.\n", flush=True)
     options.load(servers, options)
 
 

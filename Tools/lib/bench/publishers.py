@@ -108,11 +108,16 @@ class Publisher:
 
 
 class LivePublisher(Publisher):
-    """Roost's JSON protocol, with the ack `accepted`."""
+    """Roost's JSON protocol, by default with the ack `accepted`."""
 
     opcode = 0x81
     ack = b'"type":"response"'
     refusals = (b'"ok":false',)
+
+    def __init__(self, server, **attributes):
+        """Adds the attributes to every publish."""
+        super().__init__(server)
+        self._attributes = attributes
 
     def __enter__(self):
         self._connect("/live")
@@ -135,7 +140,7 @@ class LivePublisher(Publisher):
         return [(upgrade("/live"), UPGRADED), (masked(self.opcode, self._request("subscribe", topic)), b'"ok":true')]
 
     def _encode(self, topic):
-        return self._request("publish", topic, message=TEXT)
+        return self._request("publish", topic, message=TEXT, **self._attributes)
 
     @staticmethod
     def _request(method, topic, **attributes):
