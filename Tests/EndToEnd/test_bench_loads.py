@@ -69,6 +69,15 @@ def test_a_baseline_runs_the_second_program(measured, tmp_path):
     baseline, calls = tmp_path / "baseline", tmp_path / "calls"
     baseline.write_text(f'#!/bin/sh\necho "$1" >>"{calls}"\nexec "{BINARY}" "$@"\n')
     baseline.chmod(0o755)
-    rows = measured("storm", "--connections", "2", "--baseline", baseline)
-    assert rows == [DISK, "roost baseline", MEMORY, "roost baseline, memory topic", LOOP, MQTT]
+    rows = measured("storm", "--connections", "2", "--baseline", baseline, "--skip", "MQTT,loop")
+    assert rows == [DISK, "roost baseline", MEMORY, "roost baseline, memory topic"]
     assert "serve" in calls.read_text().split()
+
+
+def test_acks_shows_the_cpu_share_and_the_written_bytes_of_each_node():
+    arguments = "--only replicated --publishers 1 --in-flight 1 --rounds 1 --seconds 0.1 --rate 1000".split()
+    output = subprocess.check_output(
+        [sys.executable, BENCH / "acks.py", *arguments], env={**os.environ, "TMPDIR": FOLDER}, text=True, timeout=LIMIT
+    )
+    levels = re.findall(r"^  roost, (\w+)(?: +[\d.]+% +[\d,]+ B){3}$", output, re.MULTILINE)
+    assert levels == ["accepted", "stored", "replicated"], output

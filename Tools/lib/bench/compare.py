@@ -162,8 +162,20 @@ def executable(path):
     return path
 
 
-def add_server_options(parser):
+def add_selection_options(parser):
     parser.add_argument("--only", help="only servers whose names contain one of these words, separated by commas")
+    parser.add_argument("--skip", help="no servers whose names contain one of these words, separated by commas")
+
+
+def is_selected(server, options):
+    def matches(words):
+        return any(word in server.name for word in words.split(","))
+
+    return (not options.only or matches(options.only)) and not (options.skip and matches(options.skip))
+
+
+def add_server_options(parser):
+    add_selection_options(parser)
     parser.add_argument("--baseline", type=executable, metavar="PATH", help="a second roost program to compare with")
 
 
@@ -185,7 +197,7 @@ def prepare_servers(options, has_deliveries=True):
     candidates += [kind(server_core) for kind in (RoostMQTT, UWebSockets, Mosquitto, Nchan, Nats)]
     servers = []
     for server in candidates:
-        if options.only and not any(word in server.name for word in options.only.split(",")):
+        if not is_selected(server, options):
             continue
         reason = server.missing()
         if reason:
