@@ -11,9 +11,13 @@ struct RecordReader {
         case frame(FrameLocation)
     }
 
-    private let log: Log
+    private let cache: RecordCache
+    private let segments: Segments
+    private let storage: any Storage
     private let ring: RecordBuffer?
     private let defersDiskReads: Bool
+    /// The segment of the previous record. The next record is usually in the same one.
+    private var segment: (number: UInt32, name: String, size: Int) = (0, "", 0)
     private var window = FrameWindow()
     private(set) var items: [Item] = []
 
@@ -24,7 +28,9 @@ struct RecordReader {
     /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,
     ///   it only notes the location.
     init(log: borrowing Log, ring: RecordBuffer?, defersDiskReads: Bool) {
-        self.log = copy log
+        cache = log.cache
+        segments = log.segments
+        storage = log.storage
         self.ring = ring
         self.defersDiskReads = defersDiskReads
     }
@@ -41,11 +47,15 @@ struct RecordReader {
 
     private mutating func item(of entry: Entry) throws(StorageError) -> Item? {
         if entry.segment == 0 { return ring?.record(at: entry.sequence).map(Item.record) }
-        if let cached = log.cache.record(at: entry.sequence) { return .record(cached) }
+        if let cached = cache.record(at: entry.sequence) { return .record(cached) }
         let range = Int(entry.position)..<Int(entry.position) + Int(entry.size)
-        guard let segment = log.segments.find(entry.segment), range.upperBound <= segment.size else { return nil }
+        if segment.number != entry.segment {
+            guard let found = segments.find(entry.segment) else { return nil }
+            segment = (entry.segment, found.name, found.size)
+        }
+        guard range.upperBound <= segment.size else { return nil }
         let frame = FrameLocation(file: segment.name, range: range, sequence: entry.sequence)
-        guard defersDiskReads else { return try window.record(at: frame, in: log.storage).map(Item.record) }
+        guard defersDiskReads else { return try window.record(at: frame, in: storage).map(Item.record) }
         _ = window.move(to: frame)
         return .frame(frame)
     }

@@ -15,9 +15,29 @@ struct SubscriberReader {
     /// The progress in one partition.
     private struct Walk {
         let partition: Int
-        var next: Int
+        let entries: PartitionIndex
+        private var next: Int
+        /// The entry to read next; nil at the end. It is kept here because each access to `entries` unpacks an entry.
+        private(set) var entry: Entry?
         /// The reader has handled all messages up to this offset: each one was either delivered or reported as a gap.
         var seen: UInt64
+
+        init(partition: Int, entries: PartitionIndex, next: Int, seen: UInt64) {
+            self.partition = partition
+            self.entries = entries
+            self.next = next
+            self.seen = seen
+            entry = next < entries.count ? entries[next] : nil
+        }
+
+        /// Marks `entry` as handled, both here and in `cursor`, and moves to the next entry.
+        mutating func advance(_ cursor: inout Cursor) {
+            guard let offset = entry?.offset else { return }
+            seen = offset
+            cursor.advance(entries.partition, to: offset)
+            next += 1
+            entry = next < entries.count ? entries[next] : nil
+        }
     }
 
     init(
@@ -35,7 +55,7 @@ struct SubscriberReader {
         page.reached = after
         for (number, partition) in topic.partitions.enumerated() where only == nil || partition.partition == only {
             let walk = Self.walk(over: partition, number: number, seen: cursor[partition.partition], after: after)
-            if walk.next < partition.count || walk.seen < partition.head { walks.append(walk) }
+            if walk.entry != nil || walk.seen < partition.head { walks.append(walk) }
         }
     }
 
@@ -54,15 +74,14 @@ struct SubscriberReader {
                 seen = max(seen, partition.head)
             }
         }
-        return Walk(partition: number, next: next, seen: seen)
+        return Walk(partition: number, entries: partition, next: next, seen: seen)
     }
 
     consuming func page(
         with reader: inout RecordReader, damaged: inout [(partition: Int, sequence: UInt64)]
     ) throws(StorageError) -> TopicPage {
-        while let index = nextWalk() {
+        while let index = nextWalk(), let entry = walks[index].entry {
             let number = walks[index].partition
-            let entry = topic.partitions[number][walks[index].next]
             if isShown(entry) {
                 guard limits.hasRoom(for: entry.pageCost), !(reader.isExhausted && limits.mayEndEarly) else {
                     page.more = true
@@ -79,17 +98,14 @@ struct SubscriberReader {
                 reportGap(of: index, before: entry.offset)
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
-            walks[index].next += 1
-            walks[index].seen = entry.offset
-            page.cursor.advance(topic.partitions[number].partition, to: entry.offset)
+            advanceWalk(at: index)
             if let numbers, isShown(entry) { page.numbers[entry.sequence] = numbers.number(at: entry.sequence) }
             page.reached = entry.sequence
         }
         // In each partition, check whether messages are missing between the last one read and the next one. Report such
         // a gap now, so that the next page starts after the gap.
         for (index, walk) in walks.enumerated() {
-            let partition = topic.partitions[walk.partition]
-            reportGap(of: index, before: walk.next < partition.count ? partition[walk.next].offset : partition.head + 1)
+            reportGap(of: index, before: walk.entry?.offset ?? walk.entries.head + 1)
         }
         return page
     }
@@ -98,14 +114,14 @@ struct SubscriberReader {
     private func nextWalk() -> Int? {
         var best: Int?
         var least = UInt64.max
-        for (index, walk) in walks.enumerated() {
-            let partition = topic.partitions[walk.partition]
-            guard walk.next < partition.count else { continue }
-            let sequence = partition[walk.next].sequence
+        for index in walks.indices {
+            guard let sequence = walks[index].entry?.sequence else { continue }
             if sequence < least { (best, least) = (index, sequence) }
         }
         return best
     }
+
+    private mutating func advanceWalk(at index: Int) { walks[index].advance(&page.cursor) }
 
     private mutating func reportGap(of index: Int, before offset: UInt64) {
         let from = walks[index].seen + 1
