@@ -30,6 +30,7 @@ package final class MemoryStorage: Storage {
         var appends = 0
         var largestAppend = 0
         var reads = 0
+        var requestedBytes = 0
         var syncs = 0
     }
 
@@ -82,6 +83,7 @@ package final class MemoryStorage: Storage {
         state.withLock { $0.onRead.take() }?()
         return try access { state throws(StorageError) in
             state.reads += 1
+            state.requestedBytes &+= count
             if state.unreadable.contains(name) { throw .failed("input/output error") }
             let bytes = state.files[try state.file(name)]!.bytes
             guard position < bytes.count else { return [] }
@@ -177,6 +179,9 @@ package final class MemoryStorage: Storage {
 
     /// How many times files were read.
     package var reads: Int { state.withLock { $0.reads } }
+
+    /// How many bytes all reads have asked for.
+    package var requestedBytes: Int { state.withLock { $0.requestedBytes } }
 
     /// The total size of all files in bytes.
     package var size: Int { state.withLock { $0.size } }

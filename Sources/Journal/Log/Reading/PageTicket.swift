@@ -15,12 +15,13 @@ package struct PageTicket: Sendable {
     package func perform(on storage: any Storage) throws(StorageError) -> TopicPage? {
         var (page, window) = (page, FrameWindow())
         page.messages.reserveCapacity(items.count)
-        for item in items {
-            switch item {
+        for index in items.indices {
+            switch items[index] {
             case .record(let record): page.messages.append(record)
             case .frame(let frame):
                 do {
-                    guard let record = try window.record(at: frame, in: storage) else { return nil }
+                    let record = try window.record(at: frame, in: storage, remaining: items[index...])
+                    guard let record else { return nil }
                     page.messages.append(record)
                 } catch StorageError.missing {
                     return nil

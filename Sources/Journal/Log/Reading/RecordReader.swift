@@ -2,7 +2,7 @@ import Model
 
 /// Collects the records of a page, from memory or from disk.
 struct RecordReader {
-    /// How many bytes are read from disk at once.
+    /// The most bytes that are read from disk at once, unless one record is larger.
     static let windowSize = 128 << 10
 
     /// Either a record itself, or the record's location on disk.
@@ -21,8 +21,8 @@ struct RecordReader {
     private var window = FrameWindow()
     private(set) var items: [Item] = []
 
-    /// Whether this reader has reached its limit of 32 disk reads. Each one covers at least `windowSize` bytes, so
-    /// together they cover 4 MiB or more.
+    /// Whether this reader has reached its limit of 32 disk reads. Each one covers up to `windowSize` bytes, or one
+    /// larger record.
     var isExhausted: Bool { window.moves >= 32 }
 
     /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,
@@ -73,26 +73,49 @@ struct FrameWindow {
     private var file = ""
     private var range = 0..<0
     private var bytes: [UInt8] = []
+    /// The message that was decoded last. The next message shares its names if they are equal.
+    private var previous: Message?
     /// The number of disk reads so far.
     private(set) var moves = 0
 
     /// Sets the window (the byte range to read from the file) so that it covers a frame. Does not read from the disk.
     /// Returns false if the window already covers the frame.
     fileprivate mutating func move(to frame: FrameLocation) -> Bool {
+        if covers(frame) { return false }
         let wanted = frame.range
-        if file == frame.file, range.lowerBound <= wanted.lowerBound, wanted.upperBound <= range.upperBound {
-            return false
-        }
         file = frame.file
         range = wanted.lowerBound..<wanted.lowerBound + max(wanted.count, RecordReader.windowSize)
         moves += 1
         return true
     }
 
+    /// Shortens a window that has just moved, so that it ends with the last frame of `items` that it can serve. The
+    /// messages of a quiet topic are far apart, so a full window would hold mostly records of other topics.
+    private mutating func trim(to items: ArraySlice<RecordReader.Item>) {
+        var end = range.lowerBound
+        for case .frame(let frame) in items {
+            guard covers(frame) else { break }
+            end = max(end, frame.range.upperBound)
+        }
+        range = range.lowerBound..<end
+    }
+
+    private func covers(_ frame: FrameLocation) -> Bool {
+        file == frame.file && range.lowerBound <= frame.range.lowerBound && frame.range.upperBound <= range.upperBound
+    }
+
     /// Reads the record that is stored at `frame`. Returns nil if the data there is damaged, or does not have the
     /// sequence number that `frame` expects.
-    mutating func record(at frame: FrameLocation, in storage: any Storage) throws(StorageError) -> Sequenced? {
-        if move(to: frame) { bytes = try storage.read(file, at: range.lowerBound, count: range.count) }
+    ///
+    /// - Parameter remaining: the items that are left to read, starting with `frame`; nil if they are unknown.
+    mutating func record(
+        at frame: FrameLocation, in storage: any Storage,
+        remaining: @autoclosure () -> ArraySlice<RecordReader.Item>? = nil
+    ) throws(StorageError) -> Sequenced? {
+        if move(to: frame) {
+            if let items = remaining() { trim(to: items) }
+            bytes = try storage.read(file, at: range.lowerBound, count: range.count)
+        }
         let (start, end) = (frame.range.lowerBound - range.lowerBound, frame.range.upperBound - range.lowerBound)
         guard end <= bytes.count,
             bytes.withUnsafeBytes({ SegmentWalk.frameSize(in: $0, at: start, end: end) }) == end - start
@@ -100,7 +123,9 @@ struct FrameWindow {
         var reader = ByteReader(bytes[start + SegmentFormat.frameHeaderSize..<end])
         do {
             guard try reader.u64() == frame.sequence else { return nil }
-            return Sequenced(sequence: frame.sequence, record: try Record.decode(from: &reader))
+            let record = try Record.decode(from: &reader, after: previous)
+            previous = record.message
+            return Sequenced(sequence: frame.sequence, record: record)
         } catch {
             return nil
         }
