@@ -17,6 +17,16 @@ package final class CatchUp {
     /// The postponed feeds that may now catch up, but have not started yet.
     private var resuming = Deque<(connection: ConnectionID, topic: TopicIndex)>()
 
+    /// A subscriber's state while it gets a series of messages and gaps from the log.
+    private struct Replay {
+        var receiver: Feeds.Receiver
+        var cursor: Cursor
+        /// See ``TopicFeed/Reading/snapshotThrough``.
+        let snapshotThrough: UInt64
+        /// The topic's generation; nil if the topic no longer exists.
+        let generation: UInt32?
+    }
+
     package init(context: ShardContext, reads: ReadScheduler, monitoring: MonitoringHandler, feeds: Feeds) {
         self.context = context
         self.reads = reads
@@ -52,7 +62,10 @@ package final class CatchUp {
             recent.count <= messagesPerRound(sessionIndex, topic)
         else { return false }
         if monitoring.isTracing { monitoring.trace(recent, fromLogTo: sessionIndex, topic, &turn) }
-        for item in recent { deliverFromLog(item, sessionIndex, topic, jump: feeds.liveGapReason(topic), &turn) }
+        let jump = feeds.liveGapReason(topic)
+        withReplay(sessionIndex, topic) { replay in
+            for item in recent { deliverFromLog(item, jump: jump, &replay, &turn) }
+        }
         guard let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return false }
         feeds.goLive(sessionIndex, topic, seen: cursor, after: context.topics.deliveredThrough, &turn)
         return true
@@ -75,17 +88,30 @@ package final class CatchUp {
             if monitoring.isTracing {
                 monitoring.trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, &turn)
             }
-            deliverPage(page, sessionIndex, topic, &turn)
+            withReplay(sessionIndex, topic) { deliverPage(page, &$0, &turn) }
+            skip(to: page.cursor, sessionIndex, topic, &turn)
+            feeds.edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
             continueCatchUp(sessionIndex, topic, &turn)
             return nil
         }
     }
 
+    /// Looks up a subscriber once for all deliveries in `body`, and then stores its new cursor. Does nothing if the
+    /// subscriber is not catching up.
+    private func withReplay(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ body: (inout Replay) -> Void) {
+        guard let reading = feeds.reader(sessionIndex, topic) else { return }
+        var replay = Replay(
+            receiver: feeds.receiver(sessionIndex, topic), cursor: reading.cursor,
+            snapshotThrough: reading.snapshotThrough, generation: context.topics[ifKnown: topic]?.definition.generation)
+        body(&replay)
+        feeds.edit(sessionIndex, topic) { $0.cursor = replay.cursor }
+    }
+
     /// Delivers the messages of a page to its reader, and reports the gaps between them.
-    private func deliverPage(_ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    private func deliverPage(_ page: TopicPage, _ replay: inout Replay, _ turn: inout Turn) {
         var gaps: [Partition: ArraySlice<Gap>] = [:]
         for gap in page.gaps { gaps[gap.partition, default: []].append(gap) }
-        let selectors = selectorsForSkipping(in: page, sessionIndex, topic)
+        let selectors = selectorsForSkipping(in: page, replay.receiver.sessionIndex, replay.receiver.topic)
         if selectors != nil, parsedPage?.holds(page.messages) != true {
             if parsedPage == nil { turn.schedule(.parsedPage, at: turn.now.monotonic + ParsedPage.lifetime) }
             parsedPage = ParsedPage(page.messages)
@@ -101,15 +127,13 @@ package final class CatchUp {
             let partition = item.record.partition(of: message)
             while let gap = gaps[partition]?.first, gap.from < message.offset {
                 gaps[partition]?.removeFirst()
-                reportGap(gap, sessionIndex, topic, &turn)
+                reportGap(gap, &replay, &turn)
             }
-            deliverFromLog(item, parsed: parsed, sessionIndex, topic, jump: nil, &turn)
+            deliverFromLog(item, parsed: parsed, jump: nil, &replay, &turn)
         }
         for partition in gaps.keys.sorted() {
-            for gap in gaps[partition] ?? [] { reportGap(gap, sessionIndex, topic, &turn) }
+            for gap in gaps[partition] ?? [] { reportGap(gap, &replay, &turn) }
         }
-        skip(to: page.cursor, sessionIndex, topic, &turn)
-        feeds.edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
     }
 
     /// Returns a reader's selectors, so that the caller can skip the messages that they reject. Returns nil if no
@@ -140,40 +164,38 @@ package final class CatchUp {
     /// - Parameter jump: why messages may be missing before this one. If any are missing, the subscriber gets a gap
     ///   notice with this reason. Pass nil to send no notice.
     private func deliverFromLog(
-        _ item: Sequenced, parsed: SelectedMessage? = nil, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
-        jump: Gap.Reason?, _ turn: inout Turn
+        _ item: Sequenced, parsed: SelectedMessage? = nil, jump: Gap.Reason?, _ replay: inout Replay, _ turn: inout Turn
     ) {
-        guard let message = item.record.message, let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return }
+        guard let message = item.record.message else { return }
         let partition = item.record.partition(of: message)
-        let seen = cursor[partition]
-        guard message.offset > seen, message.generation == context.topics[ifKnown: topic]?.definition.generation else {
-            return
-        }
+        let seen = replay.cursor[partition]
+        guard message.offset > seen, message.generation == replay.generation else { return }
         if item.isLost {
-            let gap = Gap(partition: partition, from: seen + 1, to: message.offset, reason: feeds.jumpReason(topic))
-            return reportGap(gap, sessionIndex, topic, &turn)
+            let reason = feeds.jumpReason(replay.receiver.topic)
+            let gap = Gap(partition: partition, from: seen + 1, to: message.offset, reason: reason)
+            return reportGap(gap, &replay, &turn)
         }
         if message.offset > seen + 1 {
             if let jump {
                 let gap = Gap(partition: partition, from: seen + 1, to: message.offset - 1, reason: jump)
-                reportGap(gap, sessionIndex, topic, &turn)
+                reportGap(gap, &replay, &turn)
             } else {
-                feeds.skip(partition, message.offset - 1, sessionIndex, topic, &turn)
+                feeds.skip(partition, message.offset - 1, for: &replay.receiver, &turn)
             }
         }
-        feeds.edit(sessionIndex, topic) { $0.cursor.advance(partition, to: message.offset) }
+        replay.cursor.advance(partition, to: message.offset)
         var selected = parsed ?? SelectedMessage(message)
         var item = item
-        item.isSnapshot = feeds.reader(sessionIndex, topic)?.snapshotThrough ?? 0 >= item.sequence
-        feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
+        item.isSnapshot = replay.snapshotThrough >= item.sequence
+        feeds.deliverIfSelected(item, &selected, to: &replay.receiver, &turn)
     }
 
     /// Tells a subscriber that a range of messages is missing. Reports only the part of the range that lies after the
     /// subscriber's cursor.
-    private func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        guard let seen = feeds.reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
-            let name = context.topics[ifKnown: topic]?.name
-        else { return }
+    private func reportGap(_ gap: Gap, _ replay: inout Replay, _ turn: inout Turn) {
+        let (sessionIndex, topic) = (replay.receiver.sessionIndex, replay.receiver.topic)
+        let seen = replay.cursor[gap.partition]
+        guard gap.to > seen, let name = context.topics[ifKnown: topic]?.name else { return }
         let from = max(gap.from, seen + 1)
         if from > seen + 1 {
             context.sessions[sessionIndex].feeds[existing: topic].unseen.advance(gap.partition, to: from - 1)
@@ -182,15 +204,15 @@ package final class CatchUp {
         context.counters[.gaps] += 1
         let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
         turn.emit(.notify(context.sessions[sessionIndex].connection, .gap(name, rest)))
-        feeds.edit(sessionIndex, topic) { $0.cursor.advance(gap.partition, to: gap.to) }
+        replay.cursor.advance(gap.partition, to: gap.to)
     }
 
     /// Moves a session's read position in a topic to the cursor of `page`, and continues reading from there. If the
     /// page begins with a gap (missing messages), the subscriber is told about the gap first.
     func continueReading(from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // Report only the gaps at the start of the page. Later gaps are reported as the subscriber reaches them.
-        for gap in page.gaps where gap.from - 1 <= feeds.reader(sessionIndex, topic)?.cursor[gap.partition] ?? 0 {
-            reportGap(gap, sessionIndex, topic, &turn)
+        withReplay(sessionIndex, topic) { replay in
+            for gap in page.gaps where gap.from - 1 <= replay.cursor[gap.partition] { reportGap(gap, &replay, &turn) }
         }
         skip(to: page.cursor, sessionIndex, topic, &turn)
         continueCatchUp(sessionIndex, topic, &turn)

@@ -200,7 +200,8 @@ final class Deliverer: RecordDeliverer {
                 case .selective(let seen, let after) = context.sessions[sessionIndex].feeds[topic]?.stage,
                 item.sequence > after, message.offset > seen[partition]
             else { continue }
-            feeds.deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
+            var receiver = feeds.receiver(sessionIndex, topic)
+            feeds.deliverIfSelected(item, &selected, to: &receiver, &turn)
         }
         turn.countUpdates(selected.checkingCost)
         return checks + selected.checkingCost

@@ -147,15 +147,36 @@ package final class Feeds {
         }
     }
 
+    /// What a delivery needs to know about a subscriber. One lookup serves a whole page of messages. Do not keep the
+    /// value for longer, because it does not follow changes to the session.
+    struct Receiver {
+        let sessionIndex: SessionIndex
+        let topic: TopicIndex
+        fileprivate let connection: ConnectionID
+        fileprivate let name: String
+        fileprivate let selectors: [Selector]?
+        /// Whether the client may need a cursor notice before its next message (see ``TopicFeed/unseen``).
+        fileprivate var hasSkipped: Bool
+    }
+
+    /// Looks up a subscriber. The session must have a feed for the topic.
+    func receiver(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Receiver {
+        let feed = context.sessions[sessionIndex].feeds[existing: topic]
+        return Receiver(
+            sessionIndex: sessionIndex, topic: topic, connection: context.sessions[sessionIndex].connection,
+            name: context.sessions[sessionIndex].name, selectors: feed.selectors,
+            hasSkipped: !feed.unseen.offsets.isEmpty)
+    }
+
     /// Delivers a message to one subscriber. The message is skipped in these cases:
     /// - It is hidden from all subscribers, for example because it is a duplicate.
     /// - The subscriber may not read it.
     /// - It does not match the subscriber's filters.
     func deliverIfSelected(
-        _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
-        _ turn: inout Turn
+        _ item: Sequenced, _ selected: inout SelectedMessage, to receiver: inout Receiver, _ turn: inout Turn
     ) {
-        let isExcluded = !item.isSnapshot && selected.message.excludes(session: context.sessions[sessionIndex].name)
+        let sessionIndex = receiver.sessionIndex
+        let isExcluded = !item.isSnapshot && selected.message.excludes(session: receiver.name)
         let sight =
             item.isSilent || isExcluded
             ? .hidden : authorizer.visibility(of: item, selected.message, sessionIndex, &selected.reportReaders)
@@ -164,23 +185,28 @@ package final class Feeds {
         switch sight {
         case .hidden: break
         case .shown:
-            isShown =
-                selected.passes(context.sessions[sessionIndex].feeds[existing: topic].selectors)
-                && !(item.isSnapshot && selected.message.isRowEnd)
+            isShown = selected.passes(receiver.selectors) && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
             // The subscriber is still receiving its snapshot and has not got this row yet. So it needs no delete event.
             guard !item.isSnapshot else { break }
             item = Authorizer.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
-            isShown = end.passes(context.sessions[sessionIndex].feeds[existing: topic].selectors)
+            isShown = end.passes(receiver.selectors)
         }
         guard isShown else {
             let partition = item.record.partition(of: selected.message)
-            return skip(partition, selected.message.offset, sessionIndex, topic, &turn)
+            return skip(partition, selected.message.offset, for: &receiver, &turn)
         }
-        sendCursorNotice(sessionIndex, topic, &turn)
+        if receiver.hasSkipped { sendCursorNotice(sessionIndex, receiver.topic, &turn) }
+        receiver.hasSkipped = false
         context.counters[.delivered] += 1
-        turn.emit(.notify(context.sessions[sessionIndex].connection, .event(item)))
+        turn.emit(.notify(receiver.connection, .event(item)))
+    }
+
+    /// Skips a message between two deliveries to `receiver`. The next delivery first sends the new cursor.
+    func skip(_ partition: Partition, _ offset: UInt64, for receiver: inout Receiver, _ turn: inout Turn) {
+        receiver.hasSkipped = true
+        skip(partition, offset, receiver.sessionIndex, receiver.topic, &turn)
     }
 
     /// Skips a message that a subscriber must not see. The subscriber's cursor still moves past the message, so this
