@@ -10,7 +10,8 @@ final class LoopReads {
     private var sharedReport = SharedReport()
     /// Pages of messages from the log that are waiting to be passed to the shard. ``ServiceQueues`` limits their total
     /// size.
-    private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
+    private var pages = Deque<(id: ReadID, result: Result<TopicPage, Refusal>, hasMoreReaders: Bool)>()
+    private var budget = PageBudget()
     /// Whether a task has already been scheduled to pass `pages` to the shard.
     private var arePagesDue = false
 
@@ -51,30 +52,39 @@ final class LoopReads {
         guard !sharedReads.join(id, read) else { return }
         loop.services.read(read) { [port = loop.port, topic = read.topic] result in
             port.run { loop in
-                for id in loop.reads.sharedReads.end(id, of: topic) { loop.reads.pageArrived(id, result, on: loop) }
+                let ids = loop.reads.sharedReads.end(id, of: topic)
+                for id in ids { loop.reads.pageArrived(id, result, hasMoreReaders: id != ids.last, on: loop) }
             }
         }
     }
 
-    private func pageArrived(_ id: ReadID, _ result: Result<TopicPage, Refusal>, on loop: FrontLoop) {
+    private func pageArrived(
+        _ id: ReadID, _ result: Result<TopicPage, Refusal>, hasMoreReaders: Bool, on loop: FrontLoop
+    ) {
         jobs.pageArrived(bytes: result.waitingBytes)
         jobs.jobEnded(id, as: .logRead)
         loop.afterDelivering(through: loop.shard.lastRecordNeeded(for: id, result)) { [self] in
-            pages.append((id, result))
+            pages.append((id, result, hasMoreReaders))
             if !arePagesDue { processPages(on: loop) }
         }
     }
 
     /// Passes the waiting pages to the shard. Many pages can arrive at once, and filtering them can be slow. So this
-    /// method pauses regularly to let the loop check its sockets.
+    /// method pauses regularly to let the loop check its sockets (``PageBudget``).
     private func processPages(on loop: FrontLoop) {
         arePagesDue = false
-        while let (id, result) = pages.popFirst() {
+        while let (id, result, hasMoreReaders) = pages.popFirst() {
             jobs.pageProcessed(bytes: result.waitingBytes)
+            let start = loop.settings.clock().monotonic
             let isTurnOver = loop.callShardWithinTurn { $0.page(id, result, at: $1, into: &$2) }
-            guard isTurnOver else { continue }
+            let end = loop.settings.clock().monotonic
+            budget.spend(end - start)
+            guard isTurnOver || budget.needsPause(hasMoreReaders: hasMoreReaders) else { continue }
             arePagesDue = true
-            loop.pause.then { self.processPages(on: loop) }
+            loop.pause.then {
+                self.budget = PageBudget(afterPause: loop.settings.clock().monotonic - end)
+                self.processPages(on: loop)
+            }
             return
         }
     }
