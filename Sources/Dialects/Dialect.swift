@@ -44,6 +44,12 @@ package protocol Dialect: AnyObject {
     /// subscribe the client without being asked.
     func initialRequests() -> [Request]
 
+    /// Returns the request that the client has put into the URL of its WebSocket upgrade; nil for none. It runs before
+    /// the client's messages, and must get a reply.
+    ///
+    /// - Parameter parameter: returns the percent-decoded value of a query parameter, or nil if it is missing.
+    func request(inURL parameter: (String) -> String?, isAuthenticated: Bool) -> Request?
+
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
@@ -161,6 +167,8 @@ extension Dialect {
     package func closeCode(for code: UInt16, reason: String) -> UInt16 { code }
 
     package func initialRequests() -> [Request] { [] }
+
+    package func request(inURL parameter: (String) -> String?, isAuthenticated: Bool) -> Request? { nil }
 
     package var requestsPerSecond: Int? { nil }
 

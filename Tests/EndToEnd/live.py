@@ -7,6 +7,7 @@ import threading
 import time
 import uuid
 from contextlib import ExitStack, contextmanager
+from urllib.parse import urlencode
 
 from websockets.exceptions import ConnectionClosed
 from websockets.sync import client
@@ -39,8 +40,9 @@ class Gone(Exception):
 class Live:
     """One connection. `events` contains messages, cursors and gaps in the order of arrival."""
 
-    def __init__(self, node, token=None, compression="deflate", **options):
-        query = f"?token={token}" if token else ""
+    def __init__(self, node, token=None, compression="deflate", query=None, **options):
+        parameters = ([f"token={token}"] if token else []) + ([urlencode(query)] if query else [])
+        query = "?" + "&".join(parameters) if parameters else ""
         self._connection = ExitStack()
         self.socket = self._connection.enter_context(
             connect(f"{node.url}/live{query}", max_size=None, max_queue=None, compression=compression, **options)

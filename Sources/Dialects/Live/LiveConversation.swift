@@ -15,6 +15,7 @@ import Model
 /// - If the node cannot read a message's method, `method` is `""` in the response.
 /// - In a batch, every request gets a response, so `ack: none` is treated as `ack: accepted`. If a request names
 ///   several topics, the batch's reply contains one response for each topic.
+/// - The URL can hold the client's first `subscribe` (``LiveURL``).
 /// - An anonymous user's name is `""`.
 package final class LiveConversation: TranslatingDialect {
     package static let name = "Live"
@@ -60,6 +61,10 @@ package final class LiveConversation: TranslatingDialect {
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     private static let gate = AuthenticationGate(key: "method", allowed: ["auth", "ping"])
+
+    package func request(inURL parameter: (String) -> String?, isAuthenticated: Bool) -> Request? {
+        LiveURL.request(topics: parameter("topics"), since: parameter("since"), isAuthenticated: isAuthenticated)
+    }
 
     package func requests(for text: [UInt8]) -> [Request] {
         var requests: [Request] = []

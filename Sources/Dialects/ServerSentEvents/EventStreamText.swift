@@ -57,15 +57,20 @@ enum EventStreamStart {
     static func since(lastEventID: String?, query: String?) throws(Refusal) -> Command.Since? {
         if let lastEventID, !lastEventID.isEmpty { return try position(lastEventID, "Last-Event-ID") }
         guard let text = query, !text.isEmpty else { return nil }
-        if text == "beginning" { return .start(.beginning) }
+        if let start = try named(text) { return .start(start) }
+        return try position(text, "since")
+    }
+
+    /// Parses `beginning`, `last:N` or an ISO 8601 time. Returns `nil` for anything else.
+    static func named(_ text: String) throws(Refusal) -> ReadStart? {
+        if text == "beginning" { return .beginning }
         if text.hasPrefix("last:") {
             guard let count = Int(text.dropFirst(5)), (1...1_000_000).contains(count) else {
                 throw .invalidMessage("\"since\" of the form last:N needs a whole number, 1 to 1000000")
             }
-            return .start(.last(count))
+            return .last(count)
         }
-        if let time = Timestamp.time(text) { return .start(.time(time)) }
-        return try position(text, "since")
+        return Timestamp.time(text).map { ReadStart.time($0) }
     }
 
     private static func position(_ text: String, _ name: String) throws(Refusal) -> Command.Since {

@@ -97,6 +97,10 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
             notify(.refused(refusal))
             return close(code: 1008, "\(refusal.code): \(refusal.sentence)")
         }
+        if let request = opening.request, stage == .open {
+            isOutputHeld = true
+            submitFirst(request, of: connection, size: opening.queryBytes)
+        }
         guard opening.principal != nil else { return }
         let requests = dialect.initialRequests()
         guard !requests.isEmpty else { return }
@@ -127,6 +131,11 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Submits requests that the protocol adapter (`Dialect`) generated itself.
     func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
         if !requests.isEmpty { loop.submit(requests) }
+    }
+
+    /// Submits the request from the upgrade's URL, whose query has `size` bytes.
+    func submitFirst(_ request: Request, of connection: ConnectionID, size: Int) {
+        preconditionFailure("only a WebSocket has a request in its URL")
     }
 
     /// Runs a request that revokes one of the client's rights (``Dialect/isRevocation(_:)``). It does not wait for
@@ -367,15 +376,21 @@ final class ClientOpening {
     /// Whether the channel uses TLS. Bytes must then go through the channel and not directly to the socket.
     let isSecure: Bool
     let address: NetworkAddress?
+    /// The request that the client has put into the URL; nil for none.
+    let request: Request?
+    /// The size of the URL's query.
+    let queryBytes: Int
 
     init(
         principal: Principal?, greeting: [UInt8] = [], refusal: Refusal? = nil, isSecure: Bool,
-        address: NetworkAddress? = nil
+        address: NetworkAddress? = nil, request: Request? = nil, queryBytes: Int = 0
     ) {
         self.principal = principal
         self.greeting = greeting
         self.refusal = refusal
         self.isSecure = isSecure
         self.address = address
+        self.request = request
+        self.queryBytes = queryBytes
     }
 }

@@ -249,6 +249,15 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if !requests.isEmpty { executeOrQueue(requests, mayPostpone: true) }
     }
 
+    /// Like a request in a message, this one waits for its turn if the event loop has no time left.
+    override func submitFirst(_ request: Request, of connection: ConnectionID, size: Int) {
+        let requests = [(connection: connection, request: request)]
+        let hasRun = loop.input.runIfTimeIsLeft { executeOrQueue(requests, mayPostpone: true) }
+        if !hasRun { input.postpone(requests: requests.map(Postponed.request)) }
+        input.setContentBytes(size)
+        if !hasRun { scheduleTurn() }
+    }
+
     override func replacePostponedRequests(_ transform: (Request) -> Request) {
         input.updateRequests { entry in
             if let (session, request) = entry.request { entry = .request((session, transform(request))) }

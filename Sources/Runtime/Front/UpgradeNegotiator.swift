@@ -194,9 +194,10 @@ struct UpgradeNegotiator {
         _ head: RequestHead, _ dialect: any Dialect, _ acceptance: Handshake.Acceptance, _ principal: Principal?,
         telling refusal: Refusal? = nil
     ) -> Decision {
+        let request = dialect.request(inURL: { head.queryItem($0) }, isAuthenticated: principal != nil)
         let opening = ClientOpening(
             principal: principal, greeting: acceptance.response, refusal: refusal,
-            isSecure: isSecure, address: clientAddress(head))
+            isSecure: isSecure, address: clientAddress(head), request: request, queryBytes: head.query.utf8.count)
         return .accept { [loop, deflate = acceptance.deflate, isConsole = head.isFromConsole] in
             loop.counters[.upgraded] += 1
             let connection = WebSocketConnection(dialect: dialect, loop: loop, deflate: deflate, opening: opening)
