@@ -177,7 +177,10 @@ package enum DialectTable {
         var query = query
         // Search the bytes. A query can hold a long token, and splitting it into characters is many times slower.
         return query.withUTF8 { bytes -> Substring? in
-            for pair in bytes.split(separator: UInt8(ascii: "&")) {
+            var rest = bytes[...]
+            while !rest.isEmpty {
+                let pair = rest.prefix { $0 != UInt8(ascii: "&") }
+                rest = rest.dropFirst(pair.count + 1)
                 let key = pair.prefix { $0 != UInt8(ascii: "=") }
                 guard key.elementsEqual(name.utf8) else { continue }
                 let value = UnsafeBufferPointer(rebasing: pair[key.endIndex...].dropFirst())

@@ -133,7 +133,10 @@ package final class RequestHead: Equatable, Sendable {
         guard !query.isEmpty else { return nil }
         var query = query
         return query.withUTF8 { bytes -> String? in
-            for item in bytes.split(separator: UInt8(ascii: "&")) {
+            var rest = bytes[...]
+            while !rest.isEmpty {
+                let item = rest.prefix { $0 != UInt8(ascii: "&") }
+                rest = rest.dropFirst(item.count + 1)
                 let key = item.prefix { $0 != UInt8(ascii: "=") }
                 guard Self.decodedQueryPart(key) == name else { continue }
                 let value = item[key.endIndex...].dropFirst()
