@@ -3,13 +3,14 @@
 import base64
 import json
 import socket
+import subprocess
 from contextlib import closing
 from urllib.parse import urlencode
 
 import pytest
 from websockets.exceptions import InvalidStatus
 
-from cluster import LIMIT, Cluster
+from cluster import BINARY, LIMIT, Cluster
 from live import live
 from tokens import token
 from wire import masked, whole
@@ -183,3 +184,10 @@ def test_the_size_of_the_request_head_limits_the_topics(node, connect_client):
     assert assert_like_a_request(node, ",".join("z" * 3_500), count=3_500) == ["ok"] * 3_500
     with upgrade(node, ",".join("z" * 4_100)) as connection:
         assert connection.recv(65_536).startswith(b"HTTP/1.1 431 ")
+
+
+def test_roost_bench_subscribes_without_a_request(node):
+    before = node.metric("roost_client_messages_total")
+    command = [BINARY, "bench", "storm", "--url", node.url, "--subscribers", "50", "--subscribe-in-url"]
+    subprocess.run(command, check=True, timeout=LIMIT)
+    assert node.metric("roost_client_messages_total") - before < 50

@@ -42,6 +42,11 @@ struct LoadOptions: ParsableArguments {
     @Option(help: "For --protocol live: the durability of the topics, disk or memory.")
     var durability = "disk"
 
+    @Flag(
+        name: .customLong("subscribe-in-url"),
+        help: "For --protocol live: subscribe in the URL instead of with a request, which saves a round trip.")
+    var subscribesInURL = false
+
     func validate() throws {
         guard (MessageMarker.smallest...65_536).contains(size) else {
             throw ValidationError("--size must be \(MessageMarker.smallest) to 65536 bytes.")
@@ -66,7 +71,7 @@ struct LoadOptions: ParsableArguments {
         case "mqtt": MQTTProtocol()
         case "nats": NATSProtocol()
         case "plain": PlainProtocol(publishPath: publishPath, subscribePath: subscribePath)
-        default: LiveProtocol(durability: durability)
+        default: LiveProtocol(durability: durability, subscribesInURL: subscribesInURL)
         }
     }
 

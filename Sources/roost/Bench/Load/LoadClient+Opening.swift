@@ -117,17 +117,18 @@ extension LoadClient {
         }
         guard let agreement else { return nil }
         connections[index].handshake = nil
-        try sendOpening(index)
+        let isInURL = settings.wireProtocol.isOpeningInURL(connections[index].role)
+        try sendOpening(index, isInURL: isInURL)
         return agreement.consumed
     }
 
-    private mutating func sendOpening(_ index: Int) throws(CommandFailure) {
+    private mutating func sendOpening(_ index: Int, isInURL: Bool = false) throws(CommandFailure) {
         let connection = connections[index]
         let opening = settings.wireProtocol.opening(
             connection.role, topics: topics(of: connection), isFirst: connection.ordinal == 0)
         connections[index].phase = .subscribing(opening.answers)
         connections[index].mustRepeatRequests = false
-        try send(opening.frames, on: index)
+        if !isInURL { try send(opening.frames, on: index) }
         if opening.answers == 0 { markReady(index) }
     }
 

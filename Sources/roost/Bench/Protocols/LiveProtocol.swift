@@ -4,13 +4,19 @@ import JSON
 struct LiveProtocol: LoadProtocol {
     /// The durability of the created topics: `disk` or `memory`.
     let durability: String
+    /// Whether a subscriber names its topic in the URL, instead of sending a request.
+    let subscribesInURL: Bool
 
     let name = "live"
     let subprotocol: String? = nil
     let sendsText = true
     let isPublisherBoundToTopic = false
 
-    func target(_ role: LoadRole, topic: String) -> String { "/live" }
+    func target(_ role: LoadRole, topic: String) -> String {
+        isOpeningInURL(role) ? "/live?topics=\(pathSegment(topic))" : "/live"
+    }
+
+    func isOpeningInURL(_ role: LoadRole) -> Bool { subscribesInURL && role == .subscriber }
 
     func opening(_ role: LoadRole, topics: [String], isFirst: Bool) -> LoadOpening {
         switch role {

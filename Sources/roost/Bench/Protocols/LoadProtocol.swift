@@ -46,10 +46,16 @@ protocol LoadProtocol: Sendable {
     ///
     /// `isFirst` is true for the first connection of each role. The first publisher must create the topics.
     func opening(_ role: LoadRole, topics: [String], isFirst: Bool) -> LoadOpening
+    /// Whether the URL replaces the opening frames. They are then sent only to try again. Default: false.
+    func isOpeningInURL(_ role: LoadRole) -> Bool
     /// Returns the frame payload that publishes `message` to `topic`.
     func publish(_ message: [UInt8], to topic: String) -> [UInt8]
     /// The requests that delete the topics.
     func closing(topics: [String]) -> LoadOpening
     /// Parses a frame that carries no benchmark message, such as a reply or a ping.
     func read(_ payload: [UInt8]) -> [LoadNotice]
+}
+
+extension LoadProtocol {
+    func isOpeningInURL(_ role: LoadRole) -> Bool { false }
 }
