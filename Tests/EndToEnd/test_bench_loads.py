@@ -47,7 +47,8 @@ def measured(tmp_path_factory):
     ],
 )
 def test_a_load_measures_both_kinds_of_topics_and_the_reference(measured, load):
-    assert measured(*load.split()) == [DISK, MEMORY, LOOP, MQTT]
+    by_url = ["roost, topic in the URL"] if load.startswith(("connect", "storm")) else []
+    assert measured(*load.split()) == [DISK, MEMORY, *by_url, LOOP, MQTT]
 
 
 def test_uwebsockets_is_measured_if_it_is_installed_and_skipped_otherwise(measured):
@@ -69,7 +70,7 @@ def test_a_baseline_runs_the_second_program(measured, tmp_path):
     baseline, calls = tmp_path / "baseline", tmp_path / "calls"
     baseline.write_text(f'#!/bin/sh\necho "$1" >>"{calls}"\nexec "{BINARY}" "$@"\n')
     baseline.chmod(0o755)
-    rows = measured("storm", "--connections", "2", "--baseline", baseline, "--skip", "MQTT,loop")
+    rows = measured("storm", "--connections", "2", "--baseline", baseline, "--skip", "MQTT,loop,URL")
     assert rows == [DISK, "roost baseline", MEMORY, "roost baseline, memory topic"]
     assert "serve" in calls.read_text().split()
 

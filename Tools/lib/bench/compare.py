@@ -12,7 +12,7 @@ import subprocess
 import time
 from functools import partial
 
-from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, SendLoop, UWebSockets
+from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, RoostURL, SendLoop, UWebSockets
 
 #: The only load whose latencies are meaningful.
 RATE = "100 subscribers, 200 messages/s"
@@ -179,7 +179,7 @@ def add_server_options(parser):
     parser.add_argument("--baseline", type=executable, metavar="PATH", help="a second roost program to compare with")
 
 
-def prepare_servers(options, has_deliveries=True):
+def prepare_servers(options, has_deliveries=True, measures_connecting=False):
     """Returns the selected servers that can run here. Moves this process and its clients to a core of their own."""
     server_core, client_core = cores()
     if server_core is None:
@@ -191,6 +191,8 @@ def prepare_servers(options, has_deliveries=True):
         candidates.append(Roost(server_core, durability))
         if options.baseline:
             candidates.append(Roost(server_core, durability, options.baseline, "roost baseline"))
+    if measures_connecting:
+        candidates.append(RoostURL(server_core))
     candidates.append(SendLoop(server_core))
     if has_deliveries:
         candidates.append(SendLoop(server_core, extra=ENVELOPE))

@@ -300,7 +300,9 @@ def parse_options():
 
 def main():
     options = parse_options()
-    servers = prepare_servers(options, has_deliveries=options.load is rooms)
+    servers = prepare_servers(
+        options, has_deliveries=options.load is rooms, measures_connecting=options.load in (connect, storm)
+    )
     method = "in short turns" if options.load is rooms and options.interleave else f"medians of {options.rounds}"
     reference = "no readers" if options.load is readers else "the loop in C"
     print(f"128-byte messages over WebSocket, {method}; in parentheses the ratio to {reference}.\n", flush=True)

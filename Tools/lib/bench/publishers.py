@@ -137,6 +137,8 @@ class LivePublisher(Publisher):
             raise RuntimeError(f"{retained} of {count + 1} messages are retained")
 
     def subscription_steps(self, topic):
+        if self.server.subscribes_in_url:
+            return [(upgrade(f"/live?topics={topic}"), b'"ok":true')]
         return [(upgrade("/live"), UPGRADED), (masked(self.opcode, self._request("subscribe", topic)), b'"ok":true')]
 
     def _encode(self, topic):

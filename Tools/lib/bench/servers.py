@@ -119,6 +119,7 @@ def first_match(pattern, *command):
 
 class Roost(Server):
     publisher = LivePublisher
+    subscribes_in_url = False
 
     def __init__(self, core, durability="disk", program=BINARY, name="roost"):
         super().__init__(core)
@@ -157,6 +158,16 @@ class Roost(Server):
             "--gossip", f"127.0.0.1:{gossip}", "--bus", f"127.0.0.1:{bus}", "--log-level", "error",
             "--limits-upgrades-per-second", "0",
         ]  # fmt: skip
+
+
+class RoostURL(Roost):
+    """Roost with clients that subscribe in the URL, as those of the loop in C and of nchan do."""
+
+    subscribes_in_url = True
+
+    def __init__(self, core):
+        super().__init__(core, name="roost, topic in the URL")
+        self.flags += ("--subscribe-in-url",)
 
 
 class RoostMQTT(Roost):
