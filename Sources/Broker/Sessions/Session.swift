@@ -8,9 +8,6 @@ package struct Session {
     var principal: Principal
     /// The client's protocol, as shown to operators.
     let dialect: String
-    var address: AddressKey = 0
-    /// Whether the client has been warned that its token will expire soon.
-    var wasWarnedOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// Most sessions have no wildcards, and share one empty value.
     private var boxedWildcards = Session.noWildcards
@@ -22,9 +19,11 @@ package struct Session {
     /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
     /// limit for selectors, so the main session keeps track of their total size.
     var selectors = SelectorStore()
+    // Keep the small properties together, so that there is no padding between them.
     /// For an additional session, the id of the connection that it belongs to; nil for the connection's main session.
     let root: ConnectionID?
-    var feeds = SmallDictionary<TopicIndex, TopicFeed>()
+    /// Whether the client has been warned that its token will expire soon.
+    var wasWarnedOfExpiry = false
     /// Whether the connection's outbound queue is over its limit.
     var isCongested = false
     /// True until the client logs in. Until then, the client can only log in, ping or close the connection.
@@ -32,6 +31,8 @@ package struct Session {
     /// Whether the session has closed. A closed session stays in memory until ``ClosedSessions`` has removed its
     /// per-topic state (its feeds).
     var isClosed = false
+    var address: AddressKey = 0
+    var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
     /// The memory held by pending requests, in bytes. Queued reads and presence lists are counted separately.

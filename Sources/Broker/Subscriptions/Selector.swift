@@ -162,31 +162,36 @@ extension Command.Condition {
 /// The selectors of a connection's subscriptions. Equal selectors are stored only once, and count only once toward
 /// `size`.
 struct SelectorStore {
-    private var uses: [Selector: Int] = [:]
+    private struct Contents {
+        var uses = SmallDictionary<Selector, (stored: Selector, count: Int)>()
+        var size = 0
+    }
+
+    /// Nil if there are no selectors, as in most connections.
+    @Indirect private var contents: Contents?
+
     /// The size of all selectors in bytes.
-    private(set) var size = 0
+    var size: Int { contents?.size ?? 0 }
 
     /// Increases the use count of a selector. Returns the stored copy, which all equal selectors share.
     mutating func retain(_ selector: Selector) -> Selector {
         guard selector.size > 0 else { return selector }
-        if let index = uses.index(forKey: selector) {
-            uses.values[index] += 1
-            return uses.keys[index]
-        }
-        uses[selector] = 1
-        size += selector.size
-        return selector
+        if contents == nil { contents = Contents() }
+        let (stored, count) = contents?.uses[selector] ?? (selector, 0)
+        contents?.uses[stored] = (stored, count + 1)
+        if count == 0 { contents?.size += stored.size }
+        return stored
     }
 
     mutating func release(_ selector: Selector) {
-        guard selector.size > 0, let count = uses[selector] else { return }
-        uses[selector] = count > 1 ? count - 1 : nil
-        if count == 1 { size -= selector.size }
-        uses.shrinkIfSparse()
+        guard selector.size > 0, let (stored, count) = contents?.uses[selector] else { return }
+        contents?.uses[stored] = count > 1 ? (stored, count - 1) : nil
+        if count == 1 { contents?.size -= stored.size }
+        if size == 0 { contents = nil }
     }
 
     /// How many bytes the selector would add to the store.
-    func cost(of selector: Selector) -> Int { uses[selector] == nil ? selector.size : 0 }
+    func cost(of selector: Selector) -> Int { contents?.uses[selector] == nil ? selector.size : 0 }
 }
 
 /// Wraps a message while it is matched against the selectors of many subscribers. Caches what all these checks need,

@@ -8,10 +8,10 @@ struct TopicFeed {
 
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
-    var stage: Stage
     /// The offsets of messages that were skipped for this client, for example because its filters rejected them. The
     /// shard still has to send these offsets to the client, so that the client can advance its cursor.
     var unseen = Cursor()
+    var stage: Stage
     /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false
 
