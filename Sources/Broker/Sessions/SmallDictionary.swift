@@ -88,3 +88,5 @@ package struct SmallDictionary<Key: Hashable, Value> {
         return others.discard(key)
     }
 }
+
+extension SmallDictionary: Sendable where Key: Sendable, Value: Sendable {}

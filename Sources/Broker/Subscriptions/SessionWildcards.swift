@@ -9,16 +9,15 @@ struct SessionWildcards {
     /// The maximum number of different shapes.
     static let shapeLimit = 64
 
-    /// Every session starts with a copy of this empty tree. Copying it is much faster than creating a new one.
-    private static let noFilters = FilterTree<Void>()
-
     /// Used to compute ``costPerTopic``, which grows by 1 for every 32 filter levels. Comparing a topic name with 32
     /// levels takes about as long as all the other work for one topic.
     private static let levelsPerUnitOfWork = 32
 
-    private var filters = noFilters
+    /// One filter is stored outside the tree, because most sessions have no second one.
+    private var first: TopicFilter?
+    @Indirect private var others: FilterTree<Void>?
     /// The number of filters with each shape (pattern of wildcard levels).
-    private var shapes: [String: Int] = [:]
+    private var shapes = SmallDictionary<String, Int>()
     /// The total number of levels in the session's filters. Filters with the same shape, such as `a/+` and `b/+`, count
     /// as one filter.
     private var levelCount = 0
@@ -29,7 +28,7 @@ struct SessionWildcards {
     /// extra memory, in bytes.
     private(set) var extraBytes = 0
 
-    var isEmpty: Bool { shapes.isEmpty }
+    var isEmpty: Bool { levelCount == 0 }
 
     /// The units of work needed to match one topic against these filters. The value is 1 unless the filters have many
     /// levels. An event loop does about ``ShardSettings/TopicLimits/perTurn`` units in one iteration.
@@ -53,33 +52,41 @@ struct SessionWildcards {
     }
 
     /// Whether any filter matches a topic.
-    func hasMatch(for topic: TopicName) -> Bool { !isEmpty && filters.hasMatch(for: topic) }
+    func hasMatch(for topic: TopicName) -> Bool {
+        first?.matches(topic) == true || others?.hasMatch(for: topic) == true
+    }
 
     /// The filters that match a topic, in no particular order.
     func matching(_ topic: TopicName) -> [TopicFilter] {
         guard !isEmpty else { return [] }
         var found: [TopicFilter] = []
-        filters.forEachMatch(for: topic) { filter, _ in found.append(filter) }
+        if let first, first.matches(topic) { found.append(first) }
+        others?.forEachMatch(for: topic) { filter, _ in found.append(filter) }
         return found
     }
 
     /// Adds a filter that the session does not have yet.
     mutating func insert(_ filter: TopicFilter) {
-        filters[filter] = ()
+        if first == nil {
+            first = filter
+        } else {
+            if others == nil { others = FilterTree() }
+            others?[filter] = ()
+        }
         let shape = Self.shape(of: filter)
         extraBytes += Self.extraBytes(for: shape)
         if shapes[shape] == nil { levelCount += Self.levels(in: shape) }
-        shapes[shape, default: 0] += 1
+        shapes[shape] = (shapes[shape] ?? 0) + 1
     }
 
     /// Removes a filter that the session has.
     mutating func remove(_ filter: TopicFilter) {
-        filters[filter] = nil
+        if first == filter { first = nil } else { others?[filter] = nil }
         let shape = Self.shape(of: filter)
         extraBytes -= Self.extraBytes(for: shape)
         shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
         if shapes[shape] == nil { levelCount -= Self.levels(in: shape) }
-        if isEmpty { filters = Self.noFilters }
+        if others?.isEmpty == true { others = nil }
     }
 
     /// Adds a filter and updates the quota of `owner`. If this is the session's first filter, `user` becomes the owner.
@@ -88,9 +95,9 @@ struct SessionWildcards {
     /// same slashes and wildcards, like `a/+` and `b/+`.
     mutating func insert(_ filter: TopicFilter, for user: String, _ quotas: inout WildcardQuotas) {
         if isEmpty { owner = user }
-        let others = shapes.count
+        let before = shapes.count
         insert(filter)
-        if shapes.count > others { quotas.insert(Self.shape(of: filter), besides: others, for: owner) }
+        if shapes.count > before { quotas.insert(Self.shape(of: filter), besides: before, for: owner) }
     }
 
     /// Removes a filter and updates the user's quota.
