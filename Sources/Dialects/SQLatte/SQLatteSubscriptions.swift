@@ -11,10 +11,10 @@ struct SQLatteSubscriptions {
 
     /// The event types, in the order in which the client subscribed to them.
     private(set) var events: [String] = []
-    private var lastNumber: UInt32 = 0
     /// The `subscribe` and `unsubscribe` requests that are not answered yet. `text` is the prepared answer for the
     /// client. `missing` is the number of replies that must still come from the broker before the answer is sent.
     private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
+    private var lastNumber: UInt32 = 0
     /// The maximum number of pending subscription changes.
     private static let waitingLimit = 100
 
@@ -78,6 +78,8 @@ struct SQLatteSubscriptions {
     /// Returns the answer for the client once all of them have succeeded, or as soon as one is refused.
     mutating func addReply(_ reply: Reply, to number: UInt32, _ method: String) -> [UInt8]? {
         guard var change = waiting[number] else { return nil }
+        // An emptied dictionary would keep its memory.
+        defer { if waiting.isEmpty { waiting = [:] } }
         if case .refused(let refusal) = reply {
             waiting[number] = nil
             // The broker refused one command, but the others may have succeeded. So it is unclear which subscriptions
