@@ -96,7 +96,7 @@ package final class MQTTConversation: Dialect {
                 decoder.packetLimit = node.mqttPacketLimit
                 try handshake.openConsumer(&turn)
             case (.connecting(let handshake), .consumer(.opened(let consumer))): try accept(handshake, consumer, &turn)
-            default: try session?.complete(purpose, number: reference.batch, with: reply, &turn)
+            default: try session?.complete(purpose, number: reference.batch, with: reply, clock, &turn)
             }
         }
     }
@@ -112,14 +112,14 @@ package final class MQTTConversation: Dialect {
                 session?.close(keepsWill: true, &turn)
                 stage = .ended(lastPacket: encoder.redirection(to: nodes))
             case .consumer(.takenOver): throw MQTTFailure(.sessionTakenOver, "another connection uses this client id")
-            default: try session?.forward(notice, &turn)
+            default: try session?.forward(notice, clock, &turn)
             }
         }
     }
 
     package func parts(of notice: Notice) -> EventParts? {
         guard case .connected = stage else { return nil }
-        return session?.parts(of: notice, encoder)
+        return session?.parts(of: notice, clock, encoder)
     }
 
     package func stepsWhenDue() -> [DialectStep] {
@@ -239,7 +239,7 @@ package final class MQTTConversation: Dialect {
     private func accept(
         _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
-        session = try MQTTSession(handshake, consumer, node, clock, &turn)
+        session = try MQTTSession(handshake, consumer, node, &turn)
         guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(node)))
         else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
         stage = .connected

@@ -22,6 +22,9 @@ struct MQTTRetainedReader {
     /// times, and the broker counts it only once.
     var heldBytes: Int { waiting.count * 512 }
 
+    /// Whether all retained messages have been sent.
+    var isFinished: Bool { current == nil && enqueued == 0 && waiting.isEmpty }
+
     mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard waiting.count < Self.waitingLimit else {
             throw MQTTFailure(.quotaExceeded, "at most \(Self.waitingLimit) subscriptions may await retained messages")

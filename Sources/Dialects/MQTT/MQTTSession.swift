@@ -3,21 +3,21 @@ import Model
 
 /// The state of a client after CONNACK. Routes packets, replies and notices to the component that handles them.
 struct MQTTSession {
+    private let node: ConversationContext.Node
+    private var publisher: MQTTPublisher
     /// Whether the session outlives its connection.
     let isLasting: Bool
-    private let node: ConversationContext.Node
-    private let clock: @Sendable () -> WallTime
-    private var publisher: MQTTPublisher
     private var subscriptions: MQTTSubscriptions
     private var deliveries: MQTTDeliveries
-    private var retained = MQTTRetainedReader()
+    /// Nil unless retained messages are being sent.
+    @Indirect private var retained: MQTTRetainedReader?
     private var systemTopics = MQTTSystemTopics()
 
     init(
         _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ node: ConversationContext.Node,
-        _ clock: @escaping @Sendable () -> WallTime, _ turn: inout MQTTTurn
+        _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
-        (self.node, self.clock) = (node, clock)
+        self.node = node
         isLasting = handshake.expiry > .zero
         var exchanges = MQTTExchanges(prefix: handshake.connectionName)
         do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
@@ -41,7 +41,7 @@ struct MQTTSession {
     var isBusy: Bool { subscriptions.isChanging || publisher.isFull }
 
     /// The approximate memory of the client's unfinished publishes and subscriptions, in bytes.
-    var heldBytes: Int { publisher.heldBytes + retained.heldBytes }
+    var heldBytes: Int { publisher.heldBytes + (retained?.heldBytes ?? 0) }
 
     mutating func execute(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch packet {
@@ -55,7 +55,7 @@ struct MQTTSession {
         case .unsubscribe(let id, let filters):
             let ids = filters.map(MQTTSubscription.id(of:))
             for case let id? in ids where id.group == nil {
-                retained.cancel(id)
+                retained?.cancel(id)
                 systemTopics.unsubscribe(id.filter)
             }
             subscriptions.unsubscribe(id, ids, &turn)
@@ -63,28 +63,31 @@ struct MQTTSession {
     }
 
     mutating func complete(
-        _ purpose: MQTTTurn.Purpose, number: UInt32?, with reply: Reply, _ turn: inout MQTTTurn
+        _ purpose: MQTTTurn.Purpose, number: UInt32?, with reply: Reply, _ clock: () -> WallTime, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
         switch (purpose, reply, number) {
         case (.publish, .refused(let refusal), let number?): try publisher.answer(number, refusal: refusal, &turn)
         case (.publish, _, let number?): try publisher.answer(number, refusal: nil, &turn)
         case (.save, .refused(let refusal), _), (.retained, .refused(let refusal), _): throw MQTTFailure(refusal)
         case (.save, _, _): publisher.saved(&turn)
-        case (.retained, .retained(let page), _): retained.send(page, at: clock(), &turn)
+        case (.retained, .retained(let page), _):
+            retained?.send(page, at: clock(), &turn)
+            if retained?.isFinished == true { retained = nil }
         case (.receipt, .refused(let refusal), let id?): try deliveries.receiptRefused(UInt16(id), refusal, &turn)
         case (.subscribe, _, _):
             let granted = try subscriptions.answered(reply, at: number.map { Int($0) }, &turn)
             for subscription in granted where subscription.id.group == nil {
                 systemTopics.subscribe(subscription.id.filter, subscription.options, &turn)
                 guard subscription.wantsRetained else { continue }
-                try retained.append(subscription, &turn)
+                if retained == nil { retained = MQTTRetainedReader() }
+                try retained?.append(subscription, &turn)
             }
         default: break
         }
     }
 
     /// See ``Dialect/parts(of:)``.
-    mutating func parts(of notice: Notice, _ encoder: MQTTEncoder) -> EventParts? {
+    mutating func parts(of notice: Notice, _ clock: () -> WallTime, _ encoder: MQTTEncoder) -> EventParts? {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
@@ -97,7 +100,7 @@ struct MQTTSession {
         }
     }
 
-    mutating func forward(_ notice: Notice, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    mutating func forward(_ notice: Notice, _ clock: () -> WallTime, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
@@ -106,8 +109,8 @@ struct MQTTSession {
             turn.send(turn.encoder.publish(packet))
         case .consumer(.delivery(let delivery)):
             deliveries.deliver(delivery, at: clock(), &turn)
-            if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.dequeued(&turn) }
-        case .consumer(.withdrawn): retained.dequeued(&turn)
+            if !delivery.tag.isEmpty, !delivery.isRedelivery { retainedMessageDequeued(&turn) }
+        case .consumer(.withdrawn): retainedMessageDequeued(&turn)
         case .consumer(.released(let id)): deliveries.release(id, &turn)
         // MQTT gives a server no way to end a single subscription, so close the connection. When the client reconnects
         // and subscribes again, SUBACK shows which subscriptions are still allowed.
@@ -117,6 +120,11 @@ struct MQTTSession {
             systemTopics.report(report, uptime: max(.zero, clock() - node.started), &turn)
         default: break
         }
+    }
+
+    private mutating func retainedMessageDequeued(_ turn: inout MQTTTurn) {
+        retained?.dequeued(&turn)
+        if retained?.isFinished == true { retained = nil }
     }
 
     /// Saves the state of the client's QoS 2 messages if it has changed. Called after each input that the connection

@@ -1,12 +1,12 @@
 /// Splits a client's byte stream into packets, and checks their syntax. After an error, the stream cannot continue.
 package struct MQTTDecoder {
-    /// The version that the client named in CONNECT; nil until then.
-    package private(set) var version: MQTTVersion?
     /// The maximum size of a packet in bytes. A larger packet is refused as soon as its header has arrived.
     var packetLimit: Int
     private var buffer: [UInt8] = []
     /// Where the next packet begins in `buffer`.
     private var start = 0
+    /// The version that the client named in CONNECT; nil until then.
+    package private(set) var version: MQTTVersion?
     /// Whether the client is a mosquitto bridge. Before MQTT 5, a bridge adds 0x80 to its protocol level.
     private var isBridge = false
 

@@ -4,9 +4,9 @@ import Model
 struct MQTTEncoder {
     static let pingResponse = [MQTTPacket.Kind.pingresp.firstByte, 0]
 
-    let version: MQTTVersion
     /// The largest packet that the client accepts, in bytes.
     let packetLimit: Int
+    let version: MQTTVersion
     /// Whether the client wants Reason Strings. This is the Request Problem Information property of its CONNECT, or nil
     /// if it sent none.
     let wantsReasons: Bool?
