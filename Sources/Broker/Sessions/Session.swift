@@ -32,14 +32,15 @@ package struct Session {
     /// per-topic state (its feeds).
     var isClosed = false
     var address: AddressKey = 0
+    /// The number of pending consumer requests.
+    private var consumerRequestCount: Int32 = 0
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
     /// The memory held by pending requests, in bytes. Queued reads and presence lists are counted separately.
     private var heldBytes = 0
-    /// The number of pending consumer requests, and their total size. `bytes` does not shrink when one request is
-    /// answered. It is reset when `count` reaches 0.
-    private var consumerRequests = (count: 0, bytes: 0)
+    /// The total size of the pending consumer requests. It does not shrink until the last of them is answered.
+    private var consumerRequestBytes = 0
     /// How many start positions this session holds. A start position says where in a topic a subscription begins. While
     /// a wildcard subscription is being set up, it holds one for each matching topic. Each queued lookup of a position
     /// in the log also adds 1.
@@ -95,7 +96,7 @@ package struct Session {
 
     /// The memory held by the session's pending requests, in bytes. It is limited by
     /// ``ShardSettings/ConnectionSettings/pendingBytes``.
-    var pendingBytes: Int { heldBytes + reads.byteCount + presenceLists.byteCount + consumerRequests.bytes }
+    var pendingBytes: Int { heldBytes + reads.byteCount + presenceLists.byteCount + consumerRequestBytes }
 
     /// Adds a pending request's data to ``pendingBytes``.
     mutating func hold(bytes: Int) { heldBytes += bytes }
@@ -112,16 +113,16 @@ package struct Session {
     /// Like ``deferReply()``, for a consumer request that holds `bytes` of data.
     mutating func deferConsumerReply(bytes: Int) {
         deferReply()
-        consumerRequests.count += 1
-        consumerRequests.bytes += bytes
+        consumerRequestCount += 1
+        consumerRequestBytes += bytes
     }
 
-    /// Notes that a consumer request has been answered. `consumerRequests.bytes` is reset only when the last request is
+    /// Notes that a consumer request has been answered. `consumerRequestBytes` is reset only when the last request is
     /// answered, because the session does not track the size of each request.
     mutating func completeConsumerReply() {
         completeDeferredReply()
-        consumerRequests.count -= 1
-        if consumerRequests.count == 0 { consumerRequests.bytes = 0 }
+        consumerRequestCount -= 1
+        if consumerRequestCount == 0 { consumerRequestBytes = 0 }
     }
 
     /// The protocol name of sessions that consist of one HTTP request. They cannot subscribe.

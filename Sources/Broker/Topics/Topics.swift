@@ -2,7 +2,12 @@ import Model
 
 /// The index of a topic in a shard. It is reused after the topic is deleted.
 package struct TopicIndex: Hashable, Comparable {
-    fileprivate let rawValue: Int
+    /// Every session stores an index, so it has only 32 bits.
+    private let bits: UInt32
+
+    fileprivate init(rawValue: Int) { bits = UInt32(rawValue) }
+
+    fileprivate var rawValue: Int { Int(bits) }
 
     package static func < (left: TopicIndex, right: TopicIndex) -> Bool { left.rawValue < right.rawValue }
 }
