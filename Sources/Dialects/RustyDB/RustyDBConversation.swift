@@ -33,11 +33,11 @@ package final class RustyDBConversation: Dialect {
     package let encoding = EventEncoding.none
 
     private let replies: RustyDBReplies
-    private let presubscription: Presubscription
     private var subscriptions = RustyDBSubscriptions()
     private var queries = RustyDBQueries()
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
+    private let presubscription: Presubscription
 
     package init(_ context: ConversationContext, follows presubscription: Presubscription = .nothing) {
         replies = RustyDBReplies(clock: context.clock)

@@ -14,8 +14,8 @@ struct RustyDBQueries {
 
     private var queries: [UInt32: Pending] = [:]
     private var batches: [UInt32: Batch] = [:]
-    private var lastNumber: UInt32 = 0
     private(set) var bufferedBytes = 0
+    private var lastNumber: UInt32 = 0
 
     private struct Pending {
         let id: [UInt8]?
