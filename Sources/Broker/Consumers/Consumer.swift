@@ -19,41 +19,49 @@ package final class Consumer {
     /// Identifies the consumer. The key can change only while the consumer is being opened (`claiming`). At that stage,
     /// the consumer directory may redirect the client to a different consumer.
     var key: ConsumerKey
-    /// The ``ConsumerOptions`` that still matter once the consumer is open.
-    let options: (ackTimeout: Duration?, queuesUnacknowledged: Bool, guaranteeHeader: String?)
+    /// See ``ConsumerOptions/ackTimeout``.
+    @Indirect private(set) var ackTimeout: Duration?
+    private let guaranteeHeader: String?
     /// The client's `open` request; nil once the consumer is open, and for a dispatcher.
     @Indirect var openRequest: RequestReference?
     var stage = Stage.claiming
     private var boxedSubscriptions = Consumer.noSubscriptions
     var reader: ConsumerReader
-    var window: DeliveryWindow
-    var timeoutBarrier = TimeoutBarrier()
-    var saves: ConsumerSaves
+    /// See ``ConsumerOptions/queuesUnacknowledged``.
+    let queuesUnacknowledged: Bool
     /// Whether the client has withdrawn its will message. If so, the will is never published, no matter how the
     /// consumer is closed.
     var isWillDiscarded = false
     /// The client's connection; nil for a *dispatcher*. A dispatcher is an internal consumer that reads messages for a
     /// ``ConsumerGroup`` and assigns them to the group's members.
     let connection: ConnectionID?
+    private var boxedWindow: Boxed<DeliveryWindow>
+    var timeoutBarrier = TimeoutBarrier()
+    /// Nil unless the consumer is durable.
+    var saves: Boxed<ConsumerSaves>?
     /// The remaining work of the commands `open`, `subscribe` and `unsubscribe`, as a queue of steps.
     var steps = Deque<ConsumerStep>()
     /// Opaque data that the client's protocol (such as MQTT) stores with the consumer.
     var state: [UInt8] = []
-    /// The ids of the last few sessions that opened this consumer, in the order in which they opened it.
-    var sessions: [String] = []
+    /// The id of the session that has opened this consumer; nil for a dispatcher.
+    var sessionName: String?
+    /// The ids of the last few sessions that opened this consumer before, oldest first.
+    var earlierSessions: [String] = []
     /// The client's identity and rights, as last reported to the consumer directory. Nil for the consumer that hands
     /// out a group's messages, because it has no client.
     var reportedPrincipal: Principal?
 
+    /// - Parameter window: an empty window of the size in `options`; nil to create one.
     package init(
         _ key: ConsumerKey, at address: ConsumerAddress, options: ConsumerOptions,
-        client: (connection: ConnectionID, request: RequestReference)?
+        client: (connection: ConnectionID, request: RequestReference)?, window: Boxed<DeliveryWindow>? = nil
     ) {
         (self.key, self.address, connection) = (key, address, client?.connection)
-        self.options = (options.ackTimeout, options.queuesUnacknowledged, options.guaranteeHeader)
+        (queuesUnacknowledged, guaranteeHeader) = (options.queuesUnacknowledged, options.guaranteeHeader)
         reader = ConsumerReader(keepsCursors: options.expiry > .zero)
-        window = DeliveryWindow(size: options.window, of: key)
-        saves = ConsumerSaves(of: address.id, isEnabled: options.expiry > .zero)
+        boxedWindow = window ?? Boxed(DeliveryWindow(size: options.window, of: key))
+        saves = options.expiry > .zero ? Boxed(ConsumerSaves(of: address.id)) : nil
+        ackTimeout = options.ackTimeout
         openRequest = client?.request
     }
 
@@ -66,6 +74,11 @@ package final class Consumer {
         @inline(__always) _modify { yield &boxedSubscriptions.value }
     }
 
+    var window: DeliveryWindow {
+        @inline(__always) get { boxedWindow.value }
+        @inline(__always) _modify { yield &boxedWindow.value }
+    }
+
     package var id: ConsumerID { address.id }
 
     /// The consumer's approximate memory use in bytes. Each message counts in full, even if other connections use the
@@ -75,12 +88,13 @@ package final class Consumer {
     var isOpen: Bool { if case .open = stage { true } else { false } }
 
     /// Whether the consumer's position is stored.
-    var isDurable: Bool { saves.isEnabled }
+    var isDurable: Bool { saves != nil }
 
     /// Returns the snapshot to store, and the serial number of the last delivery in that snapshot.
     func snapshot(isFinal: Bool) -> (snapshot: ConsumerSnapshot, serial: UInt64) {
         var progress = ConsumerProgress(
-            subscriptions: subscriptions.started, state: state, sessions: sessions, lastNumber: window.lastNumber,
+            subscriptions: subscriptions.started, state: state,
+            sessions: earlierSessions + (sessionName.map { [$0] } ?? []), lastNumber: window.lastNumber,
             deliveries: window.stored, cursors: reader.cursors)
         progress.limitDeliveries()
         let groups = progress.subscriptions.compactMap { ConsumerKey(groupOf: $0.id) }
@@ -90,17 +104,21 @@ package final class Consumer {
 
     /// The consumer's subscriptions that should receive a message. Group subscriptions are not included.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
-        if message.excludedSession != nil, sessions.contains(where: { message.excludes(session: $0) }) { return [] }
+        if message.excludedSession != nil, hasSession(where: { message.excludes(session: $0) }) { return [] }
         let matches = subscriptions.matching(message.topic)
-        guard matches.contains(where: \.skipsOwn), sessions.contains(message.source) else { return matches }
+        guard matches.contains(where: \.skipsOwn), hasSession(where: { $0 == message.source }) else { return matches }
         return matches.filter { !$0.skipsOwn }
+    }
+
+    private func hasSession(where isWanted: (String) -> Bool) -> Bool {
+        sessionName.map(isWanted) == true || earlierSessions.contains(where: isWanted)
     }
 
     /// Returns the delivery guarantee (QoS) for a message: the highest guarantee among the subscriptions. If the
     /// publisher has asked for a lower guarantee, that one applies.
     func guarantee(of message: Message, for subscriptions: [ConsumerSubscription]) -> DeliveryGuarantee {
         let wanted = subscriptions.lazy.map(\.guarantee).max() ?? .unacknowledged
-        guard wanted > .unacknowledged, let name = options.guaranteeHeader,
+        guard wanted > .unacknowledged, let name = guaranteeHeader,
             let offered = message.header(name)?.first.flatMap(DeliveryGuarantee.init)
         else { return wanted }
         return min(wanted, offered)

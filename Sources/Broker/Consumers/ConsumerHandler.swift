@@ -86,10 +86,10 @@ final class ConsumerHandler {
         case .poll: consumerSender.resumePolledTopics(of: consumer, &turn)
         case .ackTimeout: consumerSender.redeliverOverdue(consumer, &turn)
         case .save:
-            guard !consumer.saves.isInFlight else { return }
+            guard consumer.saves?.value.isInFlight == false else { return }
             let (snapshot, serial) = consumer.snapshot(isFinal: false)
             consumer.count(steps: consumer.reader.cursors.count, &turn)
-            consumer.saves.started(size: snapshot.progress.count, through: serial, at: turn.now.monotonic)
+            consumer.saves?.value.started(size: snapshot.progress.count, through: serial, at: turn.now.monotonic)
             turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: context.location.origin)
         }
     }
@@ -125,7 +125,7 @@ final class ConsumerHandler {
             }
         case .saved(let id, let refusal):
             if let consumer = consumers[id] { consumerLifecycle.saved(consumer, refusal, &turn) }
-        case .throttled(let id, let time): consumers[id]?.saves.postponeNext(until: time)
+        case .throttled(let id, let time): consumers[id]?.saves?.value.postponeNext(until: time)
         case .evicted(let id): if let consumer = consumers[id] { consumerLifecycle.evict(consumer, &turn) }
         }
         deliverDirectoryWrites(&turn)

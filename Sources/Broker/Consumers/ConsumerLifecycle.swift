@@ -45,10 +45,11 @@ final class ConsumerLifecycle {
             options.name.utf8.count, of: "the consumer's name", in: 1...ConsumerLimits.nameBytes)
         var will: StoredWill?
         if let wanted = options.will { will = try prepare(wanted, sessionIndex, &turn) }
+        let key = ConsumerKey.exclusive(user: Array(principal.user.utf8), name: Array(options.name.utf8))
         let consumer = Consumer(
-            .exclusive(user: Array(principal.user.utf8), name: Array(options.name.utf8)), at: newConsumerAddress(&turn),
-            options: options, client: (connection, reference))
-        consumer.sessions = [context.sessions[sessionIndex].name]
+            key, at: newConsumerAddress(&turn), options: options, client: (connection, reference),
+            window: consumers.emptyWindow(size: options.window, of: key))
+        consumer.sessionName = context.sessions[sessionIndex].name
         consumer.reportedPrincipal = principal
         context.sessions[sessionIndex].deferConsumerReply(bytes: reference.pendingBytes)
         claim(consumer, options, for: principal, will: will, &turn)
@@ -103,8 +104,11 @@ final class ConsumerLifecycle {
                 isResumed: snapshot != nil, generation: generation, subscriptions: progress.subscriptions,
                 state: progress.state))
         consumer.state = progress.state
-        consumer.sessions = (progress.sessions + consumer.sessions).suffix(ConsumerLimits.sessions)
-        consumer.window.restore(progress.deliveries, lastNumber: progress.lastNumber)
+        // A new consumer has nothing to restore, and keeps sharing its empty window.
+        if snapshot != nil {
+            consumer.earlierSessions = progress.sessions.suffix(ConsumerLimits.sessions - 1)
+            consumer.window.restore(progress.deliveries, lastNumber: progress.lastNumber)
+        }
         var cursors: [TopicName: Cursor] = [:]
         for (name, cursor) in progress.cursors {
             let deleted = context.deletedGeneration(of: name)
@@ -117,9 +121,10 @@ final class ConsumerLifecycle {
     func saved(_ consumer: Consumer, _ refusal: Refusal?, _ turn: inout Turn) {
         switch (consumer.stage, refusal) {
         case (.open, nil):
-            for action in consumer.saves.succeeded(&turn) { saver.run(action, consumer, &turn) }
+            for action in consumer.saves?.value.succeeded(&turn) ?? [] { saver.run(action, consumer, &turn) }
             consumerSender.serve(consumer, &turn)
-        case (.open, let refusal?): refuse(consumer.saves.failed(&turn), of: consumer, because: refusal, &turn)
+        case (.open, let refusal?):
+            refuse(consumer.saves?.value.failed(&turn) ?? [], of: consumer, because: refusal, &turn)
         case (_, let refusal?): close(consumer, because: refusal, &turn)
         case (.resuming(let opened), nil): resume(consumer, as: opened, &turn)
         case (.claiming, nil): preconditionFailure("the directory grants a consumer before it confirms the write")
@@ -143,7 +148,7 @@ final class ConsumerLifecycle {
             .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill),
             toDirectoryOf: context.location.origin)
         if let refusal {
-            let pending = consumer.saves.requests + consumer.steps.compactMap(\.request)
+            let pending = (consumer.saves?.value.requests ?? []) + consumer.steps.compactMap(\.request)
             refuse(consumer.openRequest.map { [$0] } ?? pending, of: consumer, because: refusal, &turn)
         }
         for id in Array(consumer.subscriptions.ids) { removeSubscription(id, of: consumer, &turn) }
@@ -188,7 +193,7 @@ final class ConsumerLifecycle {
         else { return }
         consumer.reportedPrincipal = principal
         turn.send(.rightsChanged(consumer.key, consumer.address, principal), toDirectoryOf: context.location.origin)
-        consumer.saves.noteProgress(&turn)
+        consumer.saves?.value.noteProgress(&turn)
     }
 
     /// Adds subscriptions, which start to receive messages at once. The reply is sent only after the start position of
@@ -398,7 +403,7 @@ final class ConsumerLifecycle {
         reportRights(of: consumer, &turn)
         // The queued deliveries are about to be sent, but the saved state of the consumer lists them as "not yet sent".
         // So arrange to save the consumer again.
-        if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
+        if consumer.window.hasQueued { consumer.saves?.value.noteProgress(&turn) }
         if let request = consumer.openRequest.take() { saver.run(.reply(.opened(opened), request), consumer, &turn) }
         consumerSender.serve(consumer, &turn)
     }

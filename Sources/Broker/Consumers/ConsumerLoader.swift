@@ -25,7 +25,7 @@ final class ConsumerLoader {
 
     func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {
         consumer.count(&turn)
-        consumer.saves.noteProgress(&turn)
+        consumer.saves?.value.noteProgress(&turn)
         guard !item.isSilent, let item = visibleForm(of: item, to: consumer), let message = item.record.message else {
             return
         }
@@ -33,7 +33,7 @@ final class ConsumerLoader {
         guard !matches.isEmpty else { return }
         let guarantee = consumer.guarantee(of: message, for: matches)
         let wasMissed = item.sequence <= consumer.reader.openedAfter
-        if wasMissed, guarantee == .unacknowledged, !consumer.options.queuesUnacknowledged { return }
+        if wasMissed, guarantee == .unacknowledged, !consumer.queuesUnacknowledged { return }
         consumer.window.append(PendingDelivery(item, message, guarantee, for: matches))
     }
 

@@ -24,13 +24,10 @@ package struct ConsumerReader {
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
     }
 
-    /// Whether the reader stores a cursor for every topic. If false, it stores cursors only for topics with a backlog.
-    /// Only a consumer whose state is saved needs all cursors.
-    private let keepsCursors: Bool
     private(set) var cursors: [TopicName: Cursor] = [:]
     private var backlogs: [TopicName: Backlog] = [:]
-    /// The topics to read, in order.
-    private var turns = ArrivalList<TopicName>()
+    /// The topics to read, in order; nil if there are none.
+    @Indirect private var turns: ArrivalList<TopicName>?
     /// The topics that a group is not reading at the moment, because no member can accept messages from them.
     @Indirect private var parked: ArrivalList<TopicName>?
     @Indirect private var running: (id: ReadID, purpose: Purpose)?
@@ -39,6 +36,9 @@ package struct ConsumerReader {
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
+    /// Whether the reader stores a cursor for every topic. If false, it stores cursors only for topics with a backlog.
+    /// Only a consumer whose state is saved needs all cursors.
+    private let keepsCursors: Bool
 
     package init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
 
@@ -46,7 +46,7 @@ package struct ConsumerReader {
 
     func awaits(_ id: ReadID) -> Bool { running?.id == id }
 
-    package var nextTopic: TopicName? { turns.isEmpty ? nil : turns.first { _ in true } }
+    package var nextTopic: TopicName? { turns?.first }
 
     package func isBehind(in topic: TopicName) -> Bool { !backlogs.isEmpty && backlogs[topic] != nil }
 
@@ -87,7 +87,9 @@ package struct ConsumerReader {
     }
 
     package mutating func park(_ topic: TopicName) {
-        if turns.remove(topic) { parked.append(topic) }
+        guard turns?.contains(topic) == true else { return }
+        turns.remove(topic)
+        parked.append(topic)
     }
 
     /// Moves the cursor back to just before `delivery`, so that its message will be read again. Use this after dropping

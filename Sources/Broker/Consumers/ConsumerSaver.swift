@@ -14,7 +14,11 @@ final class ConsumerSaver {
     /// Saves the consumer, and runs `action` once the save has been replicated. If the consumer is not durable, runs
     /// `action` at once.
     func save(_ consumer: Consumer, then action: ConsumerSaves.Action, _ turn: inout Turn) {
-        if consumer.isDurable { consumer.saves.saveSoon(then: action, &turn) } else { run(action, consumer, &turn) }
+        if consumer.isDurable {
+            consumer.saves?.value.saveSoon(then: action, &turn)
+        } else {
+            run(action, consumer, &turn)
+        }
     }
 
     func run(_ action: ConsumerSaves.Action, _ consumer: Consumer, _ turn: inout Turn) {
@@ -51,7 +55,8 @@ final class ConsumerSaver {
 
     func remove(_ number: UInt16, of consumer: Consumer, isCompleted: Bool, _ turn: inout Turn) {
         guard let assignment = consumer.window.remove(number)?.assignment else {
-            return consumer.saves.noteProgress(&turn)
+            consumer.saves?.value.noteProgress(&turn)
+            return
         }
         turn.send(.returned(assignment, isCompleted: isCompleted), to: assignment.dispatcher)
     }

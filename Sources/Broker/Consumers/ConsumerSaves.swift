@@ -1,6 +1,6 @@
 import Model
 
-/// Decides when a consumer stores its progress. Only one save is in flight at a time. Changes that happen during a save
+/// Decides when a durable consumer stores its progress. Only one save is in flight at a time. Changes during a save
 /// go into the next save.
 package struct ConsumerSaves {
     /// An action to run once a save has been replicated.
@@ -28,9 +28,8 @@ package struct ConsumerSaves {
     private var inFlight: [Action]?
     private var lastSize = 0
     private var earliest = MonotonicTime.zero
-    let isEnabled: Bool
 
-    package init(of id: ConsumerID, isEnabled: Bool) { (self.id, self.isEnabled) = (id, isEnabled) }
+    package init(of id: ConsumerID) { self.id = id }
 
     var isInFlight: Bool { inFlight != nil }
 
@@ -41,7 +40,7 @@ package struct ConsumerSaves {
 
     /// Schedules a delayed save. Use it for progress that does not have to be stored at once.
     package mutating func noteProgress(_ turn: inout Turn) {
-        guard isEnabled, dueAt == .distantFuture else { return }
+        guard dueAt == .distantFuture else { return }
         schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)
     }
 

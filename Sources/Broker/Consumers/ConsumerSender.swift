@@ -66,7 +66,7 @@ final class ConsumerSender {
     /// Sends or drops the next delivery. Returns false if it must wait.
     private func send(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard consumer.window.isOpen || delivery.guarantee == .unacknowledged else { return false }
-        let deadline = consumer.options.ackTimeout.map { turn.now.monotonic + $0 } ?? .distantFuture
+        let deadline = consumer.ackTimeout.map { turn.now.monotonic + $0 } ?? .distantFuture
         guard delivery.stage == .unconfirmed else {
             consumer.window.markNextSent(until: deadline)
             if delivery.stage == .released { consumer.notify(.consumer(.released(delivery.id.number)), &turn) }
@@ -85,7 +85,7 @@ final class ConsumerSender {
             return true
         }
         if delivery.guarantee == .exactlyOnce, consumer.isDurable, delivery.id.serial > consumer.window.savedThrough {
-            if !consumer.saves.isInFlight { consumer.saves.saveSoon(&turn) }
+            if consumer.saves?.value.isInFlight == false { consumer.saves?.value.saveSoon(&turn) }
             return false
         }
         context.counters[.delivered] += 1
@@ -171,7 +171,7 @@ final class ConsumerSender {
         var delivery = PendingDelivery(item, message, guarantee, for: [])
         delivery.tag = tag
         consumer.window.append(delivery)
-        consumer.saves.noteProgress(&turn)
+        consumer.saves?.value.noteProgress(&turn)
         serve(consumer, &turn)
     }
 
@@ -226,7 +226,7 @@ final class ConsumerSender {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
             for delivery in excess { dispatcher.reader.rewind(before: delivery) }
-            dispatcher.saves.noteProgress(&turn)
+            dispatcher.saves?.value.noteProgress(&turn)
             // Subtract this work from `turn.groupBudget`. Finding the deliveries to drop costs about as much as
             // assigning 32 messages.
             dispatcher.count(steps: 32, &turn)
@@ -260,7 +260,7 @@ final class ConsumerSender {
         if let member { consumers.groups[dispatcher.key]?.unassign(from: member) }
         if isCompleted {
             dispatcher.window.remove(number)
-            dispatcher.saves.noteProgress(&turn)
+            dispatcher.saves?.value.noteProgress(&turn)
         } else if let member {
             dispatcher.window.requeue(number, wasDeclined: true)
             consumers.groups[dispatcher.key]?.pause(member)

@@ -19,6 +19,8 @@ package final class Consumers {
     private var lastReceivers: (topic: TopicName, consumers: [Consumer])?
     /// Grows whenever the consumers or their filters change.
     private(set) var version: UInt64 = 0
+    /// An empty window for each size that clients have asked for. There are at most ``ConsumerLimits/window`` sizes.
+    private var emptyWindows: [Int: Boxed<DeliveryWindow>] = [:]
     private(set) var shapes = ShapesOfUsers()
     /// The members of the consumer groups.
     var groups = ConsumerGroups()
@@ -32,6 +34,16 @@ package final class Consumers {
     package subscript(id: ConsumerID) -> Consumer? { all[id] }
 
     package subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
+
+    /// Returns the window for a client's new consumer. Consumers share its memory until they get their first message.
+    func emptyWindow(size: Int, of key: ConsumerKey) -> Boxed<DeliveryWindow> {
+        precondition(!key.isGroup, "a dispatcher needs its own window")
+        let window = DeliveryWindow(size: size, of: key)
+        if let shared = emptyWindows[window.size] { return shared }
+        let shared = Boxed(window)
+        emptyWindows[window.size] = shared
+        return shared
+    }
 
     package func insert(_ consumer: Consumer) {
         all[consumer.id] = consumer

@@ -54,7 +54,7 @@ struct DeliveryWindowTests {
 
 @Suite("The saves of a consumer")
 struct ConsumerSavesTests {
-    private var saves = ConsumerSaves(of: 1, isEnabled: true)
+    private var saves = ConsumerSaves(of: 1)
     private var turn = Turn()
 
     @Test("are delayed unless something waits for them")

@@ -57,12 +57,12 @@ final class SharingHandler {
         guard let group = ConsumerKey(groupOf: id), let sessionIndex = context.session(of: consumer) else { return nil }
         return SharingMember(
             group: group, address: consumer.address, window: share(of: consumer),
-            ackTimeout: consumer.options.ackTimeout ?? ConsumerLimits.groupAckTimeout,
+            ackTimeout: consumer.ackTimeout ?? ConsumerLimits.groupAckTimeout,
             principal: context.sessions[sessionIndex].principal)
     }
 
     func announceMembership(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) {
-        guard let member = member(id, of: consumer), let session = consumer.sessions.last else { return }
+        guard let member = member(id, of: consumer), let session = consumer.sessionName else { return }
         let known = consumer.subscriptions.memberships[id]
         let key = known ?? PresenceKey(.sharingConsumer, in: .consumers, connection: "\(session)/\(turn.nextNumber())")
         consumer.subscriptions.setMembership(key, of: id)
