@@ -20,7 +20,7 @@ package final class Selector: Hashable, Sendable {
 
     /// Event names, keyed by their hashes. `String` keys would be slower: each lookup would normalize the name's
     /// Unicode again, and there is one lookup for each subscriber.
-    fileprivate typealias Events = [NameHash: String]
+    fileprivate typealias Events = SmallDictionary<NameHash, String>
 
     /// A condition for a top-level key of the message.
     fileprivate struct Field: Hashable {
@@ -58,7 +58,7 @@ package final class Selector: Hashable, Sendable {
     static let everything = Selector(events: nil, fields: [])
 
     /// Matches no message. A queue group member has this selector, because it gets its messages only from the group.
-    static let nothing = Selector(events: [:], fields: [])
+    static let nothing = Selector(events: Events(), fields: [])
 
     private init(events: Events?, fields: [Field], headers: [HeaderCondition] = []) {
         self.events = events
@@ -66,7 +66,7 @@ package final class Selector: Hashable, Sendable {
         self.headers = headers
         let headersSize = headers.reduce(0) { $0 + $1.size }
         size =
-            (events ?? [:]).values.reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
+            (events ?? Events()).values.reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
             + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.value.size }
         fingerprint = fields.count >= Self.fingerprintThreshold ? Fingerprint(fields: fields) : nil
         identity = Fingerprint(events: events, fields: fields, headers: headers)
@@ -107,14 +107,16 @@ package final class Selector: Hashable, Sendable {
 
     private static func events(_ names: [String], after events: Events?) throws(Refusal) -> Events {
         guard events == nil else { throw .invalidMessage("a filter names the event twice; name it once") }
-        return Events(names.map { (NameHash(of: $0), $0) }) { first, _ in first }
+        var named = Events()
+        for name in names.reversed() { named.updateValue(name, forKey: NameHash(of: name)) }
+        return named
     }
 
     /// Whether every message matches.
     var isUnconditional: Bool { events == nil && fields.isEmpty && headers.isEmpty }
 
     /// Whether no message matches.
-    var acceptsNothing: Bool { events?.isEmpty == true }
+    var acceptsNothing: Bool { events?.count == 0 }
 
     /// A description for people who operate the broker.
     var description: String {
@@ -248,7 +250,7 @@ package struct SelectedMessage {
         guard let events = selector.events else { return true }
         let hash = eventHash ?? NameHash(of: message.event)
         eventHash = hash
-        return events.index(forKey: hash) != nil
+        return events.contains(hash)
     }
 
     private mutating func hasFields(of selector: Selector) -> Bool {
