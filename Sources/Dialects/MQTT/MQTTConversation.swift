@@ -34,22 +34,21 @@ package final class MQTTConversation: Dialect {
     /// Whether the connection is pausing briefly so that the event loop can serve other connections. The keep-alive
     /// timer is reused to end the pause.
     private var isYielding = false
-    private var connectionName = ""
     private var session: MQTTSession?
 
     private enum Stage {
         /// Waiting for CONNECT. The node waits even if it has already decided to refuse the connection. It needs the
         /// client's MQTT version from CONNECT to send the refusal in the right format.
-        case awaitingConnect(refusal: Refusal?)
+        indirect case awaitingConnect(refusal: Refusal?, connectionName: String)
         case connecting(MQTTHandshake)
         case connected
-        case ended(lastPacket: [UInt8]?)
+        indirect case ended(lastPacket: [UInt8]?)
     }
 
     /// - Parameter refusal: the reason to refuse this connection; nil to admit it.
     package init(_ context: ConversationContext, refusal: Refusal? = nil) {
         (node, clock) = (context.node, context.clock)
-        stage = .awaitingConnect(refusal: refusal)
+        stage = .awaitingConnect(refusal: refusal, connectionName: "")
     }
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
@@ -105,14 +104,16 @@ package final class MQTTConversation: Dialect {
         runTurn { turn throws(MQTTFailure) in
             switch notice {
             case .opened(let name, _, let authenticateWithin):
-                connectionName = name
+                if case .awaitingConnect(let refusal, _) = stage {
+                    stage = .awaitingConnect(refusal: refusal, connectionName: name)
+                }
                 if authenticateWithin == nil { decoder.packetLimit = node.mqttPacketLimit }
                 turn.perform(.wake(after: node.mqtt.connectLimit))
             case .draining(_, let nodes) where session != nil:
                 session?.close(keepsWill: true, &turn)
                 stage = .ended(lastPacket: encoder.redirection(to: nodes))
             case .consumer(.takenOver): throw MQTTFailure(.sessionTakenOver, "another connection uses this client id")
-            default: try session?.forward(notice, clock, &turn)
+            default: try session?.forward(notice, node, clock, &turn)
             }
         }
     }
@@ -219,7 +220,10 @@ package final class MQTTConversation: Dialect {
         switch packet {
         case .connect(let connect):
             encoder = MQTTEncoder(decoder.version ?? encoder.version, connect.properties)
-            if case .awaitingConnect(let refusal?) = stage { throw MQTTFailure(refusal) }
+            guard case .awaitingConnect(let refusal, let connectionName) = stage else {
+                throw .violation("CONNECT may be sent only once")
+            }
+            if let refusal { throw MQTTFailure(refusal) }
             let handshake = try MQTTHandshake(
                 connect, encoder.version, connectionName: connectionName, node.mqtt)
             stage = .connecting(handshake)
@@ -232,7 +236,7 @@ package final class MQTTConversation: Dialect {
             let expiry = seconds.map { min(.seconds($0), node.mqtt.sessionExpiry) }
             session?.close(expiry: expiry, keepsWill: keepsWill, &turn)
             stage = .ended(lastPacket: nil)
-        default: try session?.execute(packet, &turn)
+        default: try session?.execute(packet, node, &turn)
         }
     }
 

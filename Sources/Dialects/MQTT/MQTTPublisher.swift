@@ -20,17 +20,12 @@ struct MQTTPublisher {
     /// client.
     private static let heldByteLimit = 1 << 20
 
-    private let node: ConversationContext.Node
     /// For each alias, the MQTT topic name and the broker's escaped form of that name. The escaped form is cached,
     /// because escaping a long name is expensive.
     private var aliases: [UInt32: (name: String, topic: TopicName?)] = [:]
     private var exchanges: MQTTExchanges
     /// Tracks the saving of the QoS 2 state. It is nil for a non-persistent session, which saves nothing.
     @Indirect private var saves: Saves?
-    /// A queue of actions that cannot run until the client's QoS 2 state has been saved. While the queue is not empty,
-    /// the client's later messages join it too, so that they stay in order.
-    private var held = Deque<(action: Action, save: UInt64)>()
-    private var waitingBytes = 0
     private var answers = Deque<Answer>()
     /// The request number of the first entry in `answers`. The following entries have consecutive numbers.
     private var firstNumber: UInt32 = 0
@@ -41,6 +36,10 @@ struct MQTTPublisher {
         var needed: UInt64 = 0
         var started: UInt64 = 0
         var finished: UInt64 = 0
+        /// The actions that cannot run until the state has been saved. While the queue is not empty, the client's later
+        /// messages join it too, so that they stay in order.
+        var held = Deque<(action: Action, save: UInt64)>()
+        var waitingBytes = 0
     }
 
     private enum Action {
@@ -56,19 +55,24 @@ struct MQTTPublisher {
         var packet: [UInt8]?
     }
 
-    init(_ exchanges: MQTTExchanges, isLasting: Bool, _ node: ConversationContext.Node) {
-        self.node = node
+    init(_ exchanges: MQTTExchanges, isLasting: Bool) {
         self.exchanges = exchanges
         saves = isLasting ? Saves() : nil
     }
 
+    private var heldCount: Int { saves?.held.count ?? 0 }
+
+    private var waitingBytes: Int { saves?.waitingBytes ?? 0 }
+
     /// Whether the publisher is at its limits, so that the client's next packets must wait.
-    var isFull: Bool { max(answers.count, held.count) >= Self.receiveMaximum || waitingBytes > Self.heldByteLimit }
+    var isFull: Bool { max(answers.count, heldCount) >= Self.receiveMaximum || waitingBytes > Self.heldByteLimit }
 
     /// The approximate memory of the waiting messages and the QoS 2 state, in bytes.
     var heldBytes: Int { waitingBytes + exchanges.heldBytes }
 
-    mutating func publish(_ packet: MQTTPacket.Publish, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    mutating func publish(_ packet: MQTTPacket.Publish, _ node: ConversationContext.Node, _ turn: inout MQTTTurn)
+        throws(MQTTFailure)
+    {
         var packet = packet
         let topic = try resolveAlias(in: &packet)
         let number = packet.qos == .atMostOnce ? nil : firstNumber &+ UInt32(answers.count)
@@ -129,9 +133,9 @@ struct MQTTPublisher {
     /// Called when the saved state of the QoS 2 messages has been replicated.
     mutating func saved(_ turn: inout MQTTTurn) {
         saves?.finished += 1
-        while let next = held.first, next.save <= saves?.finished ?? 0 {
-            held.removeFirst()
-            waitingBytes -= Self.size(of: next.action)
+        while let next = saves?.held.first, next.save <= saves?.finished ?? 0 {
+            saves?.held.removeFirst()
+            saves?.waitingBytes -= Self.size(of: next.action)
             Self.perform(next.action, &turn)
         }
     }
@@ -139,8 +143,9 @@ struct MQTTPublisher {
     /// Called when the connection ends. QoS 2 messages that are still queued are dropped: the client will send them
     /// again.
     mutating func connectionEnded(_ turn: inout MQTTTurn) {
-        for entry in held where entry.save == 0 { Self.perform(entry.action, &turn) }
-        (held, waitingBytes) = ([], 0)
+        for entry in saves?.held ?? [] where entry.save == 0 { Self.perform(entry.action, &turn) }
+        saves?.held = []
+        saves?.waitingBytes = 0
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
@@ -154,9 +159,9 @@ struct MQTTPublisher {
     }
 
     private mutating func performOrHold(_ action: Action, until save: UInt64, _ turn: inout MQTTTurn) {
-        guard save > 0 || !held.isEmpty else { return Self.perform(action, &turn) }
-        held.append((action, save))
-        waitingBytes += Self.size(of: action)
+        guard save > 0 || heldCount > 0 else { return Self.perform(action, &turn) }
+        saves?.held.append((action, save))
+        saves?.waitingBytes += Self.size(of: action)
     }
 
     private static func perform(_ action: Action, _ turn: inout MQTTTurn) {

@@ -3,7 +3,6 @@ import Model
 
 /// The state of a client after CONNACK. Routes packets, replies and notices to the component that handles them.
 struct MQTTSession {
-    private let node: ConversationContext.Node
     private var publisher: MQTTPublisher
     /// Whether the session outlives its connection.
     let isLasting: Bool
@@ -11,19 +10,19 @@ struct MQTTSession {
     private var deliveries: MQTTDeliveries
     /// Nil unless retained messages are being sent.
     @Indirect private var retained: MQTTRetainedReader?
-    private var systemTopics = MQTTSystemTopics()
+    /// Nil until the client subscribes to a `$SYS` topic.
+    @Indirect private var systemTopics: MQTTSystemTopics?
 
     init(
         _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ node: ConversationContext.Node,
         _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
-        self.node = node
         isLasting = handshake.expiry > .zero
         var exchanges = MQTTExchanges(prefix: handshake.connectionName)
         do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
-        publisher = MQTTPublisher(exchanges, isLasting: isLasting, node)
+        publisher = MQTTPublisher(exchanges, isLasting: isLasting)
         // The broker's fan-out sends the same bytes to all subscribers. Two kinds of session cannot use it:
         // - Persistent and resumed sessions, because fan-out cannot store messages for an offline client.
         // - Sessions with a lower packet size limit than the node's, because fan-out cannot skip a message that is too
@@ -33,7 +32,7 @@ struct MQTTSession {
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
         for subscription in consumer.subscriptions where subscription.id.group == nil {
             let options = MQTTSubscription.Options(stored: subscription.options)
-            systemTopics.subscribe(subscription.id.filter, options, &turn)
+            followSystemTopics(subscription.id.filter, options, &turn)
         }
     }
 
@@ -43,11 +42,13 @@ struct MQTTSession {
     /// The approximate memory of the client's unfinished publishes and subscriptions, in bytes.
     var heldBytes: Int { publisher.heldBytes + (retained?.heldBytes ?? 0) }
 
-    mutating func execute(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    mutating func execute(_ packet: MQTTPacket, _ node: ConversationContext.Node, _ turn: inout MQTTTurn)
+        throws(MQTTFailure)
+    {
         switch packet {
         case .connect, .disconnect: preconditionFailure("the conversation must handle these packets")
         case .ping: turn.send(MQTTEncoder.pingResponse)
-        case .publish(let publish): try publisher.publish(publish, &turn)
+        case .publish(let publish): try publisher.publish(publish, node, &turn)
         case .acknowledgement(.pubrel, let id, _): publisher.release(id, &turn)
         case .acknowledgement(let kind, let id, let isFailure):
             try deliveries.acknowledged(kind, id: id, isFailure: isFailure, &turn)
@@ -56,7 +57,7 @@ struct MQTTSession {
             let ids = filters.map(MQTTSubscription.id(of:))
             for case let id? in ids where id.group == nil {
                 retained?.cancel(id)
-                systemTopics.unsubscribe(id.filter)
+                systemTopics?.unsubscribe(id.filter)
             }
             subscriptions.unsubscribe(id, ids, &turn)
         }
@@ -77,7 +78,7 @@ struct MQTTSession {
         case (.subscribe, _, _):
             let granted = try subscriptions.answered(reply, at: number.map { Int($0) }, &turn)
             for subscription in granted where subscription.id.group == nil {
-                systemTopics.subscribe(subscription.id.filter, subscription.options, &turn)
+                followSystemTopics(subscription.id.filter, subscription.options, &turn)
                 guard subscription.wantsRetained else { continue }
                 if retained == nil { retained = MQTTRetainedReader() }
                 try retained?.append(subscription, &turn)
@@ -100,7 +101,9 @@ struct MQTTSession {
         }
     }
 
-    mutating func forward(_ notice: Notice, _ clock: () -> WallTime, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+    mutating func forward(
+        _ notice: Notice, _ node: ConversationContext.Node, _ clock: () -> WallTime, _ turn: inout MQTTTurn
+    ) throws(MQTTFailure) {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
@@ -117,9 +120,20 @@ struct MQTTSession {
         case .subscriptionEnded(let name, let refusal) where subscriptions.isFannedOut(name):
             throw MQTTFailure(refusal)
         case .figures(let report):
-            systemTopics.report(report, uptime: max(.zero, clock() - node.started), &turn)
+            systemTopics?.report(report, uptime: max(.zero, clock() - node.started), &turn)
         default: break
         }
+    }
+
+    private mutating func followSystemTopics(
+        _ filter: TopicFilter, _ options: MQTTSubscription.Options, _ turn: inout MQTTTurn
+    ) {
+        guard MQTTSystemTopics.serves(filter) else { return }
+        if systemTopics == nil {
+            systemTopics = MQTTSystemTopics()
+            turn.request(.followFigures)
+        }
+        systemTopics?.subscribe(filter, options)
     }
 
     private mutating func retainedMessageDequeued(_ turn: inout MQTTTurn) {

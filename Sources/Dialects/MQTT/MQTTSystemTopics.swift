@@ -3,29 +3,26 @@ import Model
 
 /// Shows the node's metrics under `$SYS/broker`, with mosquitto's names. These topics are not stored.
 struct MQTTSystemTopics {
-    /// The client's `$SYS` filters. The broker's subscription limit bounds their number. Nil until the client first
-    /// subscribes to one.
-    @Indirect private var filters: FilterTree<MQTTSubscription.Options>?
+    /// The client's `$SYS` filters. The broker's subscription limit bounds their number.
+    private var filters = FilterTree<MQTTSubscription.Options>()
     /// The last value that the client received for each topic.
     private var sent: [TopicName: String] = [:]
 
-    /// Subscribes to the `$SYS` topics that match the filter. Other filters are ignored.
-    mutating func subscribe(_ filter: TopicFilter, _ options: MQTTSubscription.Options, _ turn: inout MQTTTurn) {
-        guard filter.text.utf8.starts(with: "$SYS/".utf8) else { return }
-        if filters == nil {
-            filters = FilterTree()
-            turn.request(.followFigures)
-        }
-        filters?[filter] = options
+    /// Whether a filter is about these topics.
+    static func serves(_ filter: TopicFilter) -> Bool { filter.text.utf8.starts(with: "$SYS/".utf8) }
+
+    /// Subscribes to the `$SYS` topics that match the filter.
+    mutating func subscribe(_ filter: TopicFilter, _ options: MQTTSubscription.Options) {
+        filters[filter] = options
         sent = sent.filter { !filter.matches($0.key) }
     }
 
-    mutating func unsubscribe(_ filter: TopicFilter) { filters?[filter] = nil }
+    mutating func unsubscribe(_ filter: TopicFilter) { filters[filter] = nil }
 
     /// Sends the client the `$SYS` statistics that have changed. The first message that the client gets on each `$SYS`
     /// topic is marked as retained.
     mutating func report(_ report: StatusReport, uptime: Duration, _ turn: inout MQTTTurn) {
-        guard let filters, !filters.isEmpty else { return }
+        guard !filters.isEmpty else { return }
         let figures = report.figures
         let values: KeyValuePairs<String, String> = [
             "version": "roost version \(figures.version)", "uptime": "\(uptime.components.seconds) seconds",
