@@ -18,6 +18,20 @@ struct SubscribingTests {
         #expect(bench.lines(client) == ["opened alice", "subscribed t {A:2}", "event t A:3 3"])
     }
 
+    @Test("with a wildcard outlasts the wildcard before it")
+    func laterWildcards() {
+        for name in ["a/x", "b/x", "c/x"] { bench.create(name) }
+        let client = bench.open(0)
+        bench.send(.follow("a/+", "b/+"), from: client)
+        bench.runUntilIdle()
+        bench.send(.unsubscribe([filter("a/+")]), from: client)
+        bench.send(.follow("c/+"), from: client)
+        bench.runUntilIdle()
+        for name in ["a/x", "b/x", "c/x"] { bench.publish(name, "1") }
+        bench.deliver()
+        #expect(bench.lines(client).filter { $0.hasPrefix("event") } == ["event b/x A:1 1", "event c/x A:1 1"])
+    }
+
     @Test("to a topic that does not exist is refused")
     func unknown() {
         let client = bench.open(0)

@@ -28,6 +28,16 @@ def _mqtt(node, number):
     return client.socket
 
 
+def _mqtt_over_websocket(node, number):
+    socket, packets = Wire(node, "/mqtt", subprotocol="mqtt").socket, mqtt.Packets(version=4)
+    with socket.makefile("rb") as answers:
+        socket.sendall(masked(0x82, packets.connect(f"sensor-{number:08}", keep_alive=600)))
+        assert answers.read(6) == bytes([0x82, 4, 0x20, 2, 0, 0]), "expected CONNACK"
+        socket.sendall(masked(0x82, packets.subscribe(TOPIC)))
+        assert answers.read(7) == bytes([0x82, 5, 0x90, 3, 0, 1, 0]), "expected SUBACK"
+    return socket
+
+
 def _pusher(node, _):
     subscribe = {"event": "pusher:subscribe", "data": {"channel": TOPIC}}
     return _subscribed(node, "/app/app-key?protocol=7", "subscription_succeeded", subscribe)
@@ -47,4 +57,11 @@ def _rustydb(node, _):
     return _subscribed(node, "/api/v1/stream", '"subscri', {"type": "subscribe", "payload": {"topics": [TOPIC]}})
 
 
-CLIENTS = {"MQTT": _mqtt, "Pusher": _pusher, "Centrifugo": _centrifugo, "SQLatte": _sqlatte, "RustyDB": _rustydb}
+CLIENTS = {
+    "MQTT": _mqtt,
+    "MQTT-WebSocket": _mqtt_over_websocket,
+    "Pusher": _pusher,
+    "Centrifugo": _centrifugo,
+    "SQLatte": _sqlatte,
+    "RustyDB": _rustydb,
+}

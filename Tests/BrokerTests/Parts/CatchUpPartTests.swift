@@ -19,6 +19,18 @@ struct SessionReadsTests {
         let next = (0..<3).map { _ in reads.dequeue(limit: 2) }
         #expect(next == ["rest of a", "c", nil])
     }
+
+    @Test("keep their counts while the queue is empty")
+    func emptyQueue() {
+        var reads = SessionReads<String>()
+        reads.readStarted()
+        reads.enqueue("a")
+        let next = [reads.dequeue(limit: 1), reads.dequeue(limit: 2)]
+        #expect(next == [nil, "a"])
+        reads.countCheckedNames(3)
+        reads.readEnded()
+        #expect(reads.namesChecked == 3)
+    }
 }
 
 @Suite("A catch-up buffer")
