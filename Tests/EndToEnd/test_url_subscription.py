@@ -124,6 +124,25 @@ def test_a_client_resumes_with_every_form_of_since(node, connect_client, topic):
         assert [event["data"] for event in readers[since].take(4 - first)] == list(range(first, 4)), since
 
 
+def test_overlapping_filters_replay_each_message_once(node, connect_client, topic):
+    writer = connect_client(node)
+    # The many topics delay the wildcard, so that the other filter delivers first.
+    for number in range(150):
+        writer.create(f"{topic}/{number}")
+    name = f"{topic}/1"
+    for number in range(3):
+        writer.publish(name, number, ack="stored")
+    overlaps = [f"{name},{topic}/#", f"{topic}/#,{name}", f"{topic}/+,{topic}/#"]
+    readers = [connect_client(node, query={"topics": topics, "since": "beginning"}) for topics in overlaps * 5]
+    for reader in readers:
+        assert all(each["ok"] for each in responses(reader, 2))
+    writer.publish(name, 3)
+    for reader in readers:
+        assert [event["data"] for event in reader.take(4)] == [0, 1, 2, 3]
+        reader.subscribe(name, since="beginning")
+        assert [event["data"] for event in reader.take(4)] == [0, 1, 2, 3]
+
+
 BAD_STARTS = ["soon", "last:0", "last:1000001", "last:" + "9" * 30, "{", '{"a":1}', '{"a":' * 500, "A" * 9_000, b"\xff"]
 
 

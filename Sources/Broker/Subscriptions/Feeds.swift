@@ -355,6 +355,26 @@ package final class Feeds {
             context.sessions[sessionIndex].feeds[existing: topic].unseen = Cursor()
             move(sessionIndex, topic, to: reading, &turn)
         }
+        context.sessions[sessionIndex].feeds[existing: topic].startedBy = task.commandNumber
+    }
+
+    /// Whether a filter of the task's command has already moved the session to its start position in a topic.
+    func isStarted(byCommandOf task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Bool {
+        task.commandNumber != 0 && context.sessions[sessionIndex].feeds[topic]?.startedBy == task.commandNumber
+    }
+
+    /// The cursor for the reply to a filter whose command has already started the feed: the start of `page` or the
+    /// feed's position, whichever is earlier.
+    ///
+    /// Neither is safe alone. "The last n messages" can start after messages that the feed has yet to send. And the
+    /// feed can be past messages that a congested connection drops when it closes, while it still sends the reply.
+    func sharedStart(_ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
+        let current = currentCursor(sessionIndex, topic)
+        var start = page.cursorBeforeGaps
+        for (partition, offset) in start.offsets where offset > current[partition] {
+            start.rewind(partition, before: current[partition] + 1)
+        }
+        return start
     }
 
     /// Starts to deliver a topic's messages to a session, beginning with the next message that this event loop

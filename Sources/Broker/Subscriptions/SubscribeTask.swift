@@ -6,6 +6,8 @@ package struct SubscribeTask: GroupJoining {
 
     let connection: ConnectionID
     let reference: RequestReference
+    /// A number that the tasks of one command share; 0 if the command has only one filter, or wants only new messages.
+    let commandNumber: UInt64
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?

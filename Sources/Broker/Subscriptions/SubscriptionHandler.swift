@@ -54,10 +54,14 @@ final class SubscriptionHandler {
             return try Selector(command.conditions, limit: context.settings.connections.selectorBytesPerSubscription)
         }
         let allEntries = command.since?.cursors?.entryCount ?? 0
+        let sharesStart = command.filters.count > 1 && (command.since != nil || command.snapshot == true)
+        let number: UInt64 = sharesStart ? turn.nextNumber() : 0
         for filter in command.filters {
             let since = filter.exact.map { command.since?.narrowed(to: $0) } ?? command.since
             let entries = filter.hasWildcard ? allEntries : since?.excessEntryCount(in: filter) ?? 0
-            subscribe(filter, selector, since: since, entries: entries, command, reference, sessionIndex, &turn)
+            subscribe(
+                filter, selector, since: since, entries: entries, commandNumber: number, command, reference,
+                sessionIndex, &turn)
         }
     }
 
@@ -67,7 +71,8 @@ final class SubscriptionHandler {
     ///   cursor entries during setup.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
-        _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+        commandNumber: UInt64, _ command: Command.Subscribe, _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = context.sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&turn) }
@@ -112,10 +117,10 @@ final class SubscriptionHandler {
         }
         let needsInterest = mayBeInMemory(filter)
         var task = SubscribeTask(
-            connection: connection, reference: reference, filter: filter, selector: selector, since: since,
-            entryCount: entries, snapshot: command.snapshot, presence: command.presence, responds: command.responds,
-            group: command.group, holdsInterest: needsInterest, channel: channel,
-            isAnnounced: !command.responds && !command.joinsGroup)
+            connection: connection, reference: reference, commandNumber: commandNumber, filter: filter,
+            selector: selector, since: since, entryCount: entries, snapshot: command.snapshot,
+            presence: command.presence, responds: command.responds, group: command.group, holdsInterest: needsInterest,
+            channel: channel, isAnnounced: !command.responds && !command.joinsGroup)
         let id = turn.nextNumber()
         if needsInterest { task.interest = context.subscriptions.holdInterest(in: filter, &turn) }
         if activateAtOnce(task, sessionIndex, &turn) { return }

@@ -58,7 +58,9 @@ final class SubscriptionLifecycle {
         holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
         let page = page(of: task, topic)
         let missed = page?.missed ?? 0
-        let start = page?.cursorBeforeGaps ?? feeds.currentCursor(sessionIndex, topic)
+        let isStarted = feeds.isStarted(byCommandOf: task, sessionIndex, topic)
+        var start = page?.cursorBeforeGaps ?? feeds.currentCursor(sessionIndex, topic)
+        if isStarted, let page { start = feeds.sharedStart(page, sessionIndex, topic) }
         let reply = Reply.subscribed(
             task.filter, cursors: [(name, feeds.summary(of: start, topic, for: task))], recovered: missed == 0,
             missed: missed)
@@ -73,7 +75,7 @@ final class SubscriptionLifecycle {
             requests.unregisterResponder(name, participant, &turn)
         }
         groupMembers.updateMembership(name, task.group, sessionIndex, &turn)
-        if let page {
+        if let page, !isStarted {
             feeds.followTopic(from: page, task, sessionIndex, topic, &turn)
             catchUp.continueReading(from: page, sessionIndex, topic, &turn)
         } else if context.sessions[sessionIndex].feeds.containsWithoutCopying(topic) {
@@ -322,7 +324,7 @@ final class SubscriptionLifecycle {
         else { return }
         let selectors = feeds.selectors(sessionIndex, name)
         if selectors?.isEmpty == true { return unfollow(sessionIndex, topic, &turn) }
-        context.sessions[sessionIndex].feeds[existing: topic].selectors = selectors
+        context.sessions[sessionIndex].feeds[existing: topic].replaceSelectors(with: selectors)
         switch feed.stage {
         case .reading: break
         case .listed:

@@ -11,6 +11,9 @@ struct TopicFeed {
     /// The offsets of messages that were skipped for this client, for example because its filters rejected them. The
     /// shard still has to send these offsets to the client, so that the client can advance its cursor.
     var unseen = Cursor()
+    /// The ``SubscribeTask/commandNumber`` of the command that has set the feed's start position; 0 for none. The other
+    /// filters of that command must not rewind the feed, because the client would get messages twice.
+    var startedBy: UInt64 = 0
     var stage: Stage
     /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false
@@ -63,6 +66,16 @@ struct TopicFeed {
             let parsingCost = needsParsing ? 1 + message.payload.count / Self.parsedBytesPerDelivery : 0
             return total + checkingCost + parsingCost + DeliveryBacklog.cost(of: message)
         }
+    }
+
+    /// Replaces the selectors. A feed that loses one may skip messages that the command in `startedBy` has asked for,
+    /// so the remaining filters of that command must rewind it after all.
+    mutating func replaceSelectors(with new: [Selector]?) {
+        if startedBy != 0, let new {
+            let keepsAll = selectors.map { Set(new).isSuperset(of: $0) } ?? false
+            if !keepsAll { startedBy = 0 }
+        }
+        selectors = new
     }
 
     /// Updates the catch-up state. Does nothing if the connection follows the live stream.

@@ -234,6 +234,7 @@ final class TopicWorker {
     /// Adds a matching topic to the wildcard subscription that is being set up.
     private func gather(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard topicWork[existingActivationOf: task.connection].gather(topic) else { return }
+        guard !feeds.isStarted(byCommandOf: task, sessionIndex, topic) else { return }
         if let page = subscriptionLifecycle.page(of: task, topic) {
             feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if context.sessions[sessionIndex].feeds[topic] == nil {
@@ -254,11 +255,14 @@ final class TopicWorker {
                 missed = missed.addingWithSaturation(subscriptionLifecycle.page(of: task, topic)?.missed ?? 0)
             }
         }
-        let cursors = found.map {
-            (
-                topic: context.topics[$0].name,
-                cursor: feeds.summary(of: feeds.currentCursor(sessionIndex, $0), $0, for: task)
-            )
+        let cursors = found.map { topic -> (topic: TopicName, cursor: Cursor) in
+            var start = feeds.currentCursor(sessionIndex, topic)
+            if feeds.isStarted(byCommandOf: task, sessionIndex, topic),
+                let page = subscriptionLifecycle.page(of: task, topic)
+            {
+                start = feeds.sharedStart(page, sessionIndex, topic)
+            }
+            return (topic: context.topics[topic].name, cursor: feeds.summary(of: start, topic, for: task))
         }
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
         context.sessions[sessionIndex].completeDeferredReply()
