@@ -36,12 +36,12 @@ def assert_like_a_request(node, topics, secret=None, count=1):
     return sorted(each.get("code", "ok") for each in found)
 
 
-def upgrade(node, topics, then=b""):
+def upgrade(node, topics, then=b"", **query):
     """Sends an upgrade request and further bytes in one write. Returns the socket."""
     host, port = node.front.split(":")
     connection = socket.create_connection((host, int(port)), LIMIT)
     head = (
-        f"GET /live?{urlencode({'topics': topics})} HTTP/1.1\r\nHost: {node.front}\r\nUpgrade: websocket\r\n"
+        f"GET /live?{urlencode({'topics': topics} | query)} HTTP/1.1\r\nHost: {node.front}\r\nUpgrade: websocket\r\n"
         "Connection: Upgrade\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
     )
     connection.sendall(head.encode() + then)
@@ -82,6 +82,16 @@ def test_the_subscription_comes_before_a_request_in_the_same_packet(node, connec
             assert (more := connection.recv(65_536)), received
             received += more
     assert received.index(b'"id":"url"') < received.index(b"my own")
+
+
+def test_a_close_frame_in_the_same_packet_is_answered_after_the_upgrade(node, connect_client, topic):
+    writer = connect_client(node)
+    writer.create(topic)
+    writer.publish(topic, "old", ack="stored")
+    code = (1000).to_bytes(2, "big")
+    with upgrade(node, topic, then=masked(0x88, code), since="last:2") as connection:
+        received = b"".join(iter(lambda: connection.recv(65_536), b""))
+    assert received.startswith(b"HTTP/1.1 101 ") and received.endswith(b"\x88\x02" + code)
 
 
 def test_each_topic_gets_the_response_that_a_request_gets(node, connect_client):

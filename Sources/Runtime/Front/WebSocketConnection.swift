@@ -300,6 +300,7 @@ final class WebSocketConnection: DuplexConnection {
     private func peerClosed(_ code: CloseCode?) {
         guard stage != .closed else { return }
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
+        releaseOutput()
         discardBacklog()
         if stage == .open { writeClose(code, "") }
         // The channel may still have unsent output. Wait for it to be sent, but no longer than `timeouts.close`.
