@@ -82,6 +82,9 @@ package final class ControlDriver: Sendable {
 
         /// When more than this many bytes of records are queued (1 MiB), the control loop is woken.
         static let quietByteLimit = 1 << 20
+        /// A sync wakes the control loop if this many records are queued. The wakeup then costs little per record,
+        /// while a large batch would delay the acks on a node with one core.
+        static let quietSyncRecords = 64
 
         init(at now: MonotonicTime, byteLimit: Int) {
             lastRun = now
@@ -100,7 +103,7 @@ package final class ControlDriver: Sendable {
         /// Adds the report of a disk sync. Returns whether it is urgent.
         mutating func append(syncedThrough sequence: UInt64) -> Bool {
             syncedThrough = max(syncedThrough ?? 0, sequence)
-            let isUrgent = hasLanes || registryChange != nil
+            let isUrgent = hasLanes || registryChange != nil || records.count >= Self.quietSyncRecords
             if let change = registryChange, change <= sequence { registryChange = nil }
             if !isUrgent { hasQuietSync = true }
             return isUrgent
@@ -287,8 +290,8 @@ package final class ControlDriver: Sendable {
 
     /// Tells the control loop that all records up to a local sequence number are on disk.
     ///
-    /// The loop is woken only if a peer is connected or the registry has changed. Otherwise the loop finds out the next
-    /// time it wakes, for example after a call to ``wakeForPendingSync()``.
+    /// The loop is woken only if a peer is connected, the registry has changed, or many records are queued. Otherwise
+    /// the loop finds out the next time it wakes, for example after a call to ``wakeForPendingSync()``.
     package func synced(through sequence: UInt64) {
         let mustWake = inbox.withLock { inbox in
             let isUrgent = inbox.append(syncedThrough: sequence)

@@ -84,7 +84,7 @@ struct ControlDriverTests {
         }
     }
 
-    @Test("wakes the loop of a node without peers only for the sync of a registry change", arguments: [false, true])
+    @Test("wakes the loop of a node without peers for the sync of a registry change", arguments: [false, true])
     func urgentSyncs(changesRegistry: Bool) async throws {
         try await withBlockedLoop(hasLane: false) { driver, _, _ in
             if changesRegistry {
