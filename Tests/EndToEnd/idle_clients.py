@@ -30,11 +30,15 @@ def _mqtt(node, number):
 
 def _mqtt_over_websocket(node, number):
     socket, packets = Wire(node, "/mqtt", subprotocol="mqtt").socket, mqtt.Packets(version=4)
-    with socket.makefile("rb") as answers:
-        socket.sendall(masked(0x82, packets.connect(f"sensor-{number:08}", keep_alive=600)))
-        assert answers.read(6) == bytes([0x82, 4, 0x20, 2, 0, 0]), "expected CONNACK"
-        socket.sendall(masked(0x82, packets.subscribe(TOPIC)))
-        assert answers.read(7) == bytes([0x82, 5, 0x90, 3, 0, 1, 0]), "expected SUBACK"
+    connack, suback = bytes([0x20, 2, 0, 0]), bytes([0x90, 3, 0, 1, 0])
+    connect = packets.connect(f"sensor-{number:08}", keep_alive=600)
+    for request, answer in (connect, connack), (packets.subscribe(TOPIC), suback):
+        socket.sendall(masked(0x82, request))
+        # A ping of the node can arrive before the answer.
+        received = b""
+        while answer not in received:
+            assert (more := socket.recv(4096)), received
+            received += more
     return socket
 
 
