@@ -366,8 +366,7 @@ package final class Feeds {
     /// The cursor for the reply to a filter whose command has already started the feed: the start of `page` or the
     /// feed's position, whichever is earlier.
     ///
-    /// Neither is safe alone. "The last n messages" can start after messages that the feed has yet to send. And the
-    /// feed can be past messages that a congested connection drops when it closes, while it still sends the reply.
+    /// The page alone is not safe: "the last n messages" can start after messages that the feed has yet to send.
     func sharedStart(_ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
         let current = currentCursor(sessionIndex, topic)
         var start = page.cursorBeforeGaps
