@@ -38,6 +38,25 @@ struct OverlappingFilterTests {
         #expect(events(client) == ["event o/1 A:3 3"])
     }
 
+    @Test("sends a topic's messages and cursor once if it comes in parts", arguments: ["o/1", "o/+"], ["o/1", "o/#"])
+    func parts(first: String, second: String) {
+        let client = bench.open(0)
+        func subscribe(to text: String) {
+            var command = Command.Subscribe(filters: [filter(text)], since: .start(.beginning))
+            command.isPart = true
+            bench.send(.subscribe(command), from: client)
+            bench.runUntilIdle()
+        }
+        subscribe(to: first)
+        #expect(events(client) == history)
+        subscribe(to: second)
+        let replies = bench.lines(client)
+        #expect(replies == ["subscribed \(second) "])
+        bench.publish("o/1", "3")
+        bench.deliver()
+        #expect(events(client) == ["event o/1 A:3 3"])
+    }
+
     @Test("does not keep a later command from rewinding")
     func laterCommand() {
         let client = bench.open(0)

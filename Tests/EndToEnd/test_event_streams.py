@@ -54,6 +54,24 @@ def test_a_stream_resumes_at_any_node_without_losing_or_repeating_messages(three
         stream.close()
 
 
+def test_overlapping_topics_replay_each_message_once(node, connect_client, events):
+    writer = connect_client(node)
+    # The many topics delay the wildcard, so that the other filter delivers first.
+    for number in range(150):
+        writer.create(f"lap/{number}")
+    for number in range(3):
+        writer.publish("lap/1", number, ack="stored")
+    overlaps = ["lap/1,lap/%23", "lap/%23,lap/1", "lap/%2B,lap/%23"] * 3
+    streams = [events(node, f"?topics={topics}&since=beginning") for topics in overlaps]
+    writer.publish("lap/1", 3)
+    for stream in streams:
+        assert [stream.message() for _ in range(4)] == [0, 1, 2, 3]
+    writer.publish("lap/1", 4)
+    for topics, stream in zip(overlaps, streams):
+        resumed = events(node, f"?topics={topics}", stream.last_id)
+        assert (stream.message(), resumed.message()) == (4, 4)
+
+
 def test_a_stream_without_topics_has_everything_that_the_user_may_read(node, connect_client, events, topic):
     writer = connect_client(node)
     writer.create(f"{topic}/old")

@@ -87,6 +87,10 @@ package enum Command: Sendable {
         /// Whether the subscriber gets the table's current rows before it gets changes; nil means false. Ignored if
         /// `since` is set.
         package var snapshot: Bool?
+        /// Whether this is one of several commands that together form the session's only subscription. They must all
+        /// have the same `since`, and no conditions. If their filters overlap, `since` applies to a topic once, and
+        /// only one reply has the topic's cursor.
+        package var isPart = false
         /// The queue group to join. Requires an exact topic name, and cannot be combined with `since` or conditions.
         package var group: GroupOptions?
         package var channel = ChannelOptions()

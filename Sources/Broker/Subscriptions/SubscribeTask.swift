@@ -4,6 +4,9 @@ import Model
 package struct SubscribeTask: GroupJoining {
     package typealias ID = UInt64
 
+    /// The ``commandNumber`` that all parts of a subscription share (``Command/Subscribe/isPart``).
+    static var partsCommandNumber: UInt64 { .max }
+
     let connection: ConnectionID
     let reference: RequestReference
     /// A number that the tasks of one command share; 0 if the command has only one filter, or wants only new messages.
@@ -40,6 +43,9 @@ package struct SubscribeTask: GroupJoining {
     var isFindingStarts = false
     /// The start positions that were found.
     var resolved: [TopicName: (generation: UInt32, page: TopicPage)] = [:]
+
+    /// See ``Command/Subscribe/isPart``.
+    var isPart: Bool { commandNumber == Self.partsCommandNumber }
 
     /// Whether the subscription can start before its topic exists. This is never the case for responders and group
     /// members.

@@ -55,7 +55,8 @@ final class SubscriptionHandler {
         }
         let allEntries = command.since?.cursors?.entryCount ?? 0
         let sharesStart = command.filters.count > 1 && (command.since != nil || command.snapshot == true)
-        let number: UInt64 = sharesStart ? turn.nextNumber() : 0
+        var number: UInt64 = sharesStart ? turn.nextNumber() : 0
+        if command.isPart { number = SubscribeTask.partsCommandNumber }
         for filter in command.filters {
             let since = filter.exact.map { command.since?.narrowed(to: $0) } ?? command.since
             let entries = filter.hasWildcard ? allEntries : since?.excessEntryCount(in: filter) ?? 0

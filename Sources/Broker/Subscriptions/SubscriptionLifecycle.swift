@@ -61,9 +61,9 @@ final class SubscriptionLifecycle {
         let isStarted = feeds.isStarted(byCommandOf: task, sessionIndex, topic)
         var start = page?.cursorBeforeGaps ?? feeds.currentCursor(sessionIndex, topic)
         if isStarted, let page { start = feeds.sharedStart(page, sessionIndex, topic) }
-        let reply = Reply.subscribed(
-            task.filter, cursors: [(name, feeds.summary(of: start, topic, for: task))], recovered: missed == 0,
-            missed: missed)
+        let cursors: [(topic: TopicName, cursor: Cursor)] =
+            isStarted && task.isPart ? [] : [(topic: name, cursor: feeds.summary(of: start, topic, for: task))]
+        let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
         turn.answer(reply, task.connection, task.reference)
         let (generation, participant) = (definition.generation, context.sessions[sessionIndex].participant)
         presence.subscribed(

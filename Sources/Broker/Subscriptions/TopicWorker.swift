@@ -233,8 +233,10 @@ final class TopicWorker {
 
     /// Adds a matching topic to the wildcard subscription that is being set up.
     private func gather(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        guard topicWork[existingActivationOf: task.connection].gather(topic) else { return }
-        guard !feeds.isStarted(byCommandOf: task, sessionIndex, topic) else { return }
+        let isStarted = feeds.isStarted(byCommandOf: task, sessionIndex, topic)
+        // The part that has started the feed also reports its cursor.
+        if isStarted, task.isPart { return }
+        guard topicWork[existingActivationOf: task.connection].gather(topic), !isStarted else { return }
         if let page = subscriptionLifecycle.page(of: task, topic) {
             feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if context.sessions[sessionIndex].feeds[topic] == nil {

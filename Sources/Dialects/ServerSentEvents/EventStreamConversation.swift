@@ -74,10 +74,10 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
 
     package func initialRequests() -> [Request] {
         // Subscribe to each topic with a separate command. If one is refused, the error can then name the topic.
-        filters.map { filter in
-            Request(
-                reference: RequestReference(id: nil, method: filter.text),
-                command: .subscribe(Command.Subscribe(filters: [filter], since: since)))
+        filters.map { filter -> Request in
+            var subscribe = Command.Subscribe(filters: [filter], since: since)
+            subscribe.isPart = true
+            return Request(reference: RequestReference(id: nil, method: filter.text), command: .subscribe(subscribe))
         }
     }
 
