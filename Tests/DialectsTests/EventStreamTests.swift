@@ -129,6 +129,22 @@ struct EventStreamTests {
         #expect(cursors == [name("chat"): Cursor([partition: 7]), name("other"): Cursor()])
     }
 
+    @Test("counts the memory of the client's id, and frees it when it has subscribed")
+    func memoryOfStart() throws {
+        let topics = (0..<200).map { number in (topic: name("t\(number)"), cursor: Cursor([partition: 1])) }
+        let long = try stream().get().live(topics)
+        let resumed = try stream(["topics": "chat"], lastEventID: long).get()
+        #expect(resumed.heldBytes > 40_000)
+        _ = resumed.live([])
+        #expect(resumed.heldBytes < 1_000)
+    }
+
+    @Test("counts the memory of deep wildcards")
+    func memoryOfFilters() throws {
+        let deep = try stream(["topics": String(repeating: "a/", count: 120) + "#"]).get()
+        #expect(deep.heldBytes > 1_000)
+    }
+
     @Test("moves its id past gaps and skipped messages, and reports gaps as events")
     func gaps() throws {
         let some = try stream(["topics": "chat"]).get()

@@ -36,6 +36,12 @@ extension Command.Since {
         }
     }
 
+    /// The approximate memory of the cursors, in bytes.
+    package var memorySize: Int {
+        if case .start(.cursor(let cursor)) = self { return cursor.entryCount * 128 }
+        return (cursors?.entryCount ?? 0) * 128
+    }
+
     /// A copy that keeps only the cursor of `topic`.
     func narrowed(to topic: TopicName) -> Command.Since {
         let kept = cursors?[topic].map { [topic: $0] } ?? [:]

@@ -33,7 +33,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     private let filters: [TopicFilter]
     /// Whether the URL names no topics.
     private let isForEverything: Bool
-    private let since: Command.Since?
+    /// Nil once all subscriptions are answered, because a decoded event id can take 100 KB.
+    private var since: Command.Since?
     private var positions: EventStreamPositions
     /// The positions to put in event ids until all subscriptions are active; nil afterwards.
     ///
@@ -68,8 +69,9 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package var authenticationGate: AuthenticationGate? { nil }
 
     package var heldBytes: Int {
-        let filterBytes = filters.count * TopicName.maximumLength
-        return filterBytes + positions.heldBytes + (earlyPositions?.heldBytes ?? 0)
+        let filterBytes: Int = filters.reduce(0) { $0 + 128 + $1.memorySize }
+        let startBytes: Int = (since?.memorySize ?? 0) + (earlyPositions?.heldBytes ?? 0)
+        return filterBytes + positions.heldBytes + startBytes
     }
 
     package func initialRequests() -> [Request] {
@@ -121,7 +123,9 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
 
     private func countAnsweredSubscription() {
         waiting -= 1
-        if waiting == 0 { earlyPositions = nil }
+        guard waiting == 0 else { return }
+        earlyPositions = nil
+        since = nil
     }
 
     package func encode(_ notice: Notice) -> [UInt8]? {
