@@ -57,6 +57,13 @@ struct OverlappingFilterTests {
         #expect(events(client) == ["event o/1 A:3 3"])
     }
 
+    @Test("counts the memory of each filter, however short it is")
+    func memory() {
+        let filters = [TopicFilter](repeating: filter("a"), count: 1_000)
+        let least: Int = 1_000 * MemoryLayout<TopicFilter>.stride
+        #expect(Command.Subscribe(filters: filters).memorySize > least)
+    }
+
     @Test("does not keep a later command from rewinding")
     func laterCommand() {
         let client = bench.open(0)

@@ -287,6 +287,13 @@ package enum Acknowledgement: String, Sendable {
 }
 
 extension Command.Subscribe {
+    /// The approximate memory of the filters and cursors, in bytes. It can be many times their size in the request.
+    package var memorySize: Int {
+        var bytes: Int = since?.memorySize ?? 0
+        for filter in filters { bytes += 128 + filter.memorySize }
+        return bytes
+    }
+
     package init(
         filters: [TopicFilter], conditions: [Command.Condition] = [], since: Command.Since? = nil,
         presence: Command.PresenceOptions = .none, responds: Bool = false, snapshot: Bool? = nil,

@@ -254,7 +254,15 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         let requests = [(connection: connection, request: request)]
         let hasRun = loop.input.runIfTimeIsLeft { executeOrQueue(requests, mayPostpone: true) }
         if !hasRun { input.postpone(requests: requests.map(Postponed.request)) }
-        input.setContentBytes(size)
+        guard input.hasPostponedRequests else { return }
+        // Unlike a message, the request waits in decoded form.
+        var bytes = size
+        if case .subscribe(let subscribe) = request.command { bytes += subscribe.memorySize }
+        if loop.hasMemory(for: bytes) {
+            input.setContentBytes(bytes)
+        } else {
+            replacePostponedRequests { Request(reference: $0.reference, command: .refuse(.shortOfMemory)) }
+        }
         if !hasRun { scheduleTurn() }
     }
 
