@@ -110,7 +110,7 @@ package final class FrontLoop {
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
-        dialectTimers = DialectTimers(on: port)
+        dialectTimers = DialectTimers(on: port, pause: pause)
         lingering = LingeringSockets(
             on: eventLoop, countLimit: settings.output.lingeringSockets / start.location.loops,
             byteLimit: settings.output.lingeringBytes / start.location.loops)

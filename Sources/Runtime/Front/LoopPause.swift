@@ -6,13 +6,13 @@ import NIOCore
 ///
 /// SwiftNIO polls the sockets only when no task is ready to run. Separate pauses for each job would not work: one job
 /// would run while another paused, and the sockets would not be polled.
-final class LoopPause {
+package final class LoopPause {
     private let eventLoop: any EventLoop
     /// The jobs that continue after the pause. The list is bounded: it has at most one job per connection, and one per
     /// internal task of the event loop.
     private var waiting: [() -> Void] = []
 
-    init(on eventLoop: any EventLoop) {
+    package init(on eventLoop: any EventLoop) {
         self.eventLoop = eventLoop
     }
 
