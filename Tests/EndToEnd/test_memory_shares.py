@@ -1,7 +1,9 @@
 """A small node refuses new topics, table rows and messages before they fill its memory."""
 
 import json
+import os
 from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 
 import pytest
 
@@ -9,6 +11,7 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import evicted
 from live import Refused, live
+from test_sql_workers import live_query, one_node, worker_of
 from tokens import auth_flags, token
 from wire import Wire, masked
 
@@ -196,3 +199,22 @@ def test_the_memory_of_queries_depends_on_the_memory_of_the_node(node):
 
     assert sort(2)[0] == 200
     assert "16 MiB for one query" in str(sort(20)[1])
+
+
+def inflate(pid, size):
+    """Adds `size` bytes to the memory of a process without its knowledge. Rewrites its read-only pages with the same
+    content, so that the process gets private copies of them."""
+    with open(f"/proc/{pid}/mem", "r+b", buffering=0) as file:
+        for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
+            addresses, rights, *_, name = line.split()
+            if rights in ("r--p", "r-xp") and name.startswith("/"):
+                start, end = (int(address, 16) for address in addresses.split("-"))
+                size -= os.pwrite(file.fileno(), os.pread(file.fileno(), min(size, end - start), start), start)
+    assert size == 0
+
+
+def test_a_query_is_killed_if_it_and_the_node_together_fill_the_memory():
+    with one_node("--limits-memory-bytes", str(48 * MEBIBYTE)) as node, live_query(node) as receive:
+        inflate(worker_of(node), 25 * MEBIBYTE)
+        inflate(node.process.pid, 35 * MEBIBYTE)
+        assert "too much memory" in receive()["data"]

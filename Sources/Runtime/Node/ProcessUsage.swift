@@ -46,6 +46,12 @@ package final class ProcessUsage: Sendable {
         return (pages.all - pages.shared) * UInt64(getpagesize())
     }
 
+    /// Like ``memory``, but for another process.
+    static func privateBytes(of process: pid_t) -> Int {
+        guard let pages = readResidentPages(from: "/proc/\(process)/statm"), pages.all >= pages.shared else { return 0 }
+        return Int(clamping: pages.all - pages.shared) * Int(getpagesize())
+    }
+
     /// Returns Prometheus's standard process metrics, plus two disk metrics: the size and the free space of the file
     /// system that holds `directory`. Unknown values are omitted.
     package static func metrics(directory: String) -> [Metric] {
@@ -83,8 +89,10 @@ package final class ProcessUsage: Sendable {
     }
 
     /// Resident pages and how many of them are shared (`proc_pid_statm(5)`).
-    private static var residentPages: (all: UInt64, shared: UInt64)? {
-        let numbers = beginning(of: "/proc/self/statm")?.split(separator: " ").compactMap { UInt64($0) } ?? []
+    private static var residentPages: (all: UInt64, shared: UInt64)? { readResidentPages(from: "/proc/self/statm") }
+
+    private static func readResidentPages(from path: String) -> (all: UInt64, shared: UInt64)? {
+        let numbers = beginning(of: path)?.split(separator: " ").compactMap { UInt64($0) } ?? []
         return numbers.count > 2 ? (numbers[1], numbers[2]) : nil
     }
 

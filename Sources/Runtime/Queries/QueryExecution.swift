@@ -88,6 +88,7 @@ final class QueryExecution {
     private func receive() throws(QueryStop) -> WorkerMessage {
         let bytes: [UInt8]
         do { bytes = try process.socket.receive { !guardian.mustStop } } catch { throw stop(after: error) }
+        process.startCounting()
         guard let message = try? WorkerMessage(decoding: bytes, columns: shape?.columns.count ?? 0) else {
             throw invalidMessage()
         }

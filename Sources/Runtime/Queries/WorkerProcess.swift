@@ -8,6 +8,7 @@ final class WorkerProcess {
     let socket: WorkerSocket
     /// The process id. It is set to nil once the process is reaped, because the system may then reuse the id.
     private var id: pid_t?
+    private var isCounted = false
 
     /// How long one system call waits for the worker: 50 ms. The node then checks whether the query must stop.
     private static let timeout = timeval(tv_sec: 0, tv_usec: 50_000)
@@ -53,11 +54,20 @@ final class WorkerProcess {
         close(socket.descriptor)
     }
 
+    /// Adds the process to ``RunningWorkers``, once. Call it when the worker has sent something. Right after the spawn,
+    /// the system can still report the node's memory as the worker's.
+    func startCounting() {
+        guard !isCounted, let id else { return }
+        isCounted = true
+        RunningWorkers.insert(id)
+    }
+
     /// Kills the process if it still runs, and waits for its end. Returns how it ended, such as "signal 11".
     @discardableResult
     func stop() -> String {
         guard let id else { return "already ended" }
         self.id = nil
+        RunningWorkers.remove(id)
         kill(id, SIGKILL)
         var status: CInt = 0
         while waitpid(id, &status, 0) < 0, errno == EINTR {}

@@ -26,7 +26,8 @@ package struct MemoryGuard: Sendable {
         /// - Parameters:
         ///   - resident: a fast function that returns the resident memory.
         ///   - inUse: returns the resident memory minus the allocator's unused memory. This function may be slow.
-        ///   - includesSockets: whether both include the kernel's socket buffers. If so, the guard may reset sockets.
+        ///   - includesSockets: whether both include the kernel's socket buffers. If so, the guard may reset sockets,
+        ///     and kill the workers of queries.
         package init(
             resident: @escaping @Sendable () -> Int, inUse: @escaping @Sendable () -> Int, includesSockets: Bool = false
         ) {
@@ -123,9 +124,14 @@ private struct MemoryWatch {
         let sockets = SocketEviction(limit: limit, logger: logger) { [loops] count in loops.countEvictions(count) }
         while !loops.isStopped {
             let resident = gauge.resident()
-            let interval = (limit - resident) / Self.growthRate
+            let total = resident + (gauge.includesSockets ? Self.limitWorkers(of: limit) : 0)
+            let interval = (limit - total) / Self.growthRate
             var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
-            loops.whileWaiting = resident > limit && gauge.includesSockets ? { sockets.run() } : nil
+            let relieve: () -> Void = { [limit] in
+                if resident > limit { sockets.run() }
+                _ = Self.limitWorkers(of: limit)
+            }
+            loops.whileWaiting = total > limit && gauge.includesSockets ? relieve : nil
             if resident <= limit {
                 emergency = MemoryEmergency(limit: limit)
                 endShortage()
@@ -139,6 +145,13 @@ private struct MemoryWatch {
             }
             loops.sleep(for: pause)
         }
+    }
+
+    /// Kills the workers of queries while they and the node together exceed ``MemoryEmergency/ceiling``. Returns the
+    /// memory of the remaining workers in bytes.
+    private static func limitWorkers(of limit: Int) -> Int {
+        let ceiling = MemoryEmergency(limit: limit).ceiling
+        return RunningWorkers.shrink(toFit: ceiling - Int(clamping: ProcessUsage.memory) - SocketMemory.lastTotal)
     }
 
     private mutating func endShortage() {
