@@ -12,7 +12,7 @@ from cluster import Cluster, eventually
 from crowd import evicted
 from live import Refused, live
 from test_sql_workers import live_query, one_node, worker_of
-from tokens import auth_flags, token
+from tokens import PASSWORD, auth_flags, login_flags, token
 from wire import Wire, masked
 
 EVE, ADA, ROOT = token("eve", ["user"]), token("ada", ["user"]), token("root", ["admin"])
@@ -218,3 +218,12 @@ def test_a_query_is_killed_if_it_and_the_node_together_fill_the_memory():
         inflate(worker_of(node), 25 * MEBIBYTE)
         inflate(node.process.pid, 35 * MEBIBYTE)
         assert "too much memory" in receive()["data"]
+
+
+def test_a_full_node_checks_no_passwords(tmp_path):
+    flags = [*login_flags(tmp_path, "ada"), "--limits-memory-bytes", str(40 * MEBIBYTE)]
+    login = "POST", "/api/v1/auth/login", {"username": "ada", "password": PASSWORD}
+    with Cluster(1, *flags, token=ROOT) as cluster:
+        inflate(cluster[0].process.pid, 40 * MEBIBYTE)
+        status, answer = cluster[0].call(*login)
+        assert status == 429 and "short of memory" in str(answer)

@@ -7,6 +7,8 @@ package struct PasswordHash: Equatable, Sendable, CustomStringConvertible {
     static let rounds = 1 << 15
     static let blockSize = 8
     static let parallelism = 1
+    /// The memory that checking a password takes at this cost, in bytes.
+    static let memoryBytes: Int = 128 * PasswordHash.rounds * PasswordHash.blockSize
     private static let saltBytes = 16
     private static let hashBytes = 32
     /// The maximum memory that a stored hash may require: 64 MiB. This limits what a users file can make a node

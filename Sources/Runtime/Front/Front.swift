@@ -52,7 +52,7 @@ package struct Front: Sendable {
         }
         let byLoop = Dictionary(uniqueKeysWithValues: ports.map { (ObjectIdentifier($0.eventLoop), $0) })
         let inUse = InUse(authentication)
-        let logins = LoginService(authentication: inUse, clock: settings.clock)
+        let logins = LoginService(authentication: inUse, memoryLimit: settings.memoryLimit, clock: settings.clock)
         for port in ports { port.run { $0.logins = logins } }
         let gate = FrontGate()
         let drain = OperatorDrain(ports: ports)

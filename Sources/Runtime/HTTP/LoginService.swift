@@ -44,10 +44,13 @@ final class LoginService: Sendable {
     private let inUse: InUse<Authentication>
     private let queue = DispatchQueue(label: "roost.login")
     private let state: Mutex<State>
+    private let memoryLimit: Int?
 
     private let clock: @Sendable () -> Now
 
-    init(authentication: InUse<Authentication>, clock: @escaping @Sendable () -> Now) {
+    /// - Parameter memoryLimit: the memory limit of the process in bytes; nil if there is none.
+    init(authentication: InUse<Authentication>, memoryLimit: Int?, clock: @escaping @Sendable () -> Now) {
+        self.memoryLimit = memoryLimit
         inUse = authentication
         self.clock = clock
         let now = clock().monotonic
@@ -158,7 +161,26 @@ final class LoginService: Sendable {
         }
     }
 
+    /// Returns whether the node can afford a password check. Kills the workers of queries if that makes enough room.
+    private func makeRoomForCheck() -> Bool {
+        guard let limit = memoryLimit else { return true }
+        // A check may take the node to 131.25% of its limit, just below the 133% of a default container. A node that is
+        // within its limit always checks passwords, or else nobody could log in to a very small node.
+        let peak: Int = limit + limit / 16 * 5
+        let level: Int = max(limit, peak - PasswordHash.memoryBytes) - SocketMemory.lastTotal
+        // The allocator may still hold the memory of the previous check. That matters only if room is scarce.
+        if Int(clamping: ProcessUsage.memory) > level / 2 { ProcessHeap.releaseFreePages() }
+        let room: Int = level - Int(clamping: ProcessUsage.memory)
+        guard room >= 0 else { return false }
+        RunningWorkers.shrink(toFit: room)
+        return true
+    }
+
     private func check(_ login: Login) {
+        guard makeRoomForCheck() else {
+            state.withLock { $0.logins.endLogin(from: login.address, failed: false) }
+            return login.fail(.tooMany("this node is short of memory", retryAfter: .seconds(5)))
+        }
         let user = inUse.value.users.authenticate(name: login.name, password: login.password)
         let now = clock().monotonic
         state.withLock { state in
