@@ -76,6 +76,9 @@ package protocol Ledger: AnyObject {
     /// changes, because many requests on that loop must wait until the changes are applied.
     var hasTopicChangeBacklog: Bool { get }
 
+    /// Whether the node is so far above its memory limit that it refuses new messages.
+    var isOutOfMemory: Bool { get }
+
     /// Whether this loop's mailbox is more than a quarter full. A full mailbox makes the node refuse all writes.
     var isMailboxFilling: Bool { get }
 
@@ -160,6 +163,9 @@ extension Ledger {
 
     /// By default, a ledger never reports a backlog of topic changes.
     package var hasTopicChangeBacklog: Bool { false }
+
+    /// By default, a node has no memory limit.
+    package var isOutOfMemory: Bool { false }
 
     /// By default, a mailbox has no size limit.
     package var isMailboxFilling: Bool { false }

@@ -198,6 +198,16 @@ struct ConsumerTests {
         #expect(refusals == [false, true, false, true])
     }
 
+    @Test("can resume on a node that is out of memory, but cannot be created there")
+    func outOfMemory() {
+        _ = open(0, name: "old")
+        bench.ledger.isOutOfMemory = true
+        let resumed: [String] = bench.lines(open(1, name: "old"))
+        let created: [String] = bench.lines(open(2, name: "new"))
+        let refusals: [Bool] = [resumed, created].map { lines in lines.contains { $0.hasPrefix("refused") } }
+        #expect(refusals == [false, true])
+    }
+
     @Test("counts its name and its will's headers as storage, and resumes if that is full", arguments: [false, true])
     func storageLimit(hasWill: Bool) {
         var settings = ShardSettings()

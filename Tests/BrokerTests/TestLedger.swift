@@ -185,6 +185,7 @@ final class TestLedger: Ledger {
     var hidesTopicChanges = false
 
     var hasTopicChangeBacklog = false
+    var isOutOfMemory = false
 
     var topicCount: Int { registry.liveCount }
 

@@ -368,6 +368,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }
 
+    package var isOutOfMemory: Bool { shared.read { $0.memoryPressure == .critical } }
+
     package var isMailboxFilling: Bool { shared.isMailboxFilling(loop) }
 
     package func setWildcardCount(_ count: Int) { shared.setWildcardCount(count, of: loop) }

@@ -69,6 +69,8 @@ struct ConsumerTable {
             return .unavailable("the cluster stores at most \(limit.count) consumers, \(advice)")
         }
         if let before, record.memorySize <= max(Self.smallRecord, before.memorySize) { return nil }
+        // The sequencer never refuses the rows of this table, and closing connections does not free them.
+        if ledger.isOutOfMemory { return .unavailable("this node has no memory for consumers (limits.memory-bytes)") }
         guard usage.bytes >= limit.bytes || own.bytes >= limit.bytes / 2 else { return nil }
         return .unavailable("the cluster stores at most \(limit.bytes) bytes for consumers, \(advice)")
     }
