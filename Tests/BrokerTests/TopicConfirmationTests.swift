@@ -191,14 +191,19 @@ struct TopicConfirmationTests {
         #expect(replies(left) == ["created vault", "changed vault"])
     }
 
-    @Test("confirm a private topic without a peer whose disk is full")
+    @Test("refuse to confirm a private topic, after a short wait, while a peer cannot write to its disk")
     func unwritablePeer() {
         let peers = LivingPeers(runs: [right.ledger.home], unwritable: [right.ledger.home.node])
         left.run { $0.peersChanged(peers, at: left.now, into: &$1) }
         left.send(create(.ownerOnly), from: alice)
-        for _ in 0..<3 { left.wait(.seconds(1)) }
+        for _ in 0..<4 { left.wait(.seconds(1)) }
+        // The left node now counts the right one as lagging.
+        left.send(change(to: .ownerOnly), from: alice)
+        for _ in 0..<4 { left.wait(.seconds(1)) }
         left.durable()
-        #expect(replies(left) == ["created vault"])
+        let refusals: [Refusal] = [.unconfirmedCreation(vault), .unconfirmedPermission(vault)]
+        let expected: [String] = refusals.map { Words.of(Reply.refused($0)) }
+        #expect(replies(left) == expected)
     }
 
     @Test("hold a private topic back until a silent peer answers or dies", arguments: ["answers", "dies", "is silent"])

@@ -40,7 +40,7 @@ struct TopicConfirmations {
     /// How long writes skip a peer's confirmation after that peer has timed out. Without this grace period, a peer with
     /// a full disk would delay every write.
     ///
-    /// A write that restricts access is stricter: it skips the peer only if the peer's disk is full.
+    /// A write that restricts access never skips a live peer.
     private static let laggingTime = Duration.seconds(10)
     /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
@@ -95,10 +95,9 @@ struct TopicConfirmations {
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
-        /// Whether a required confirmation from a peer is still missing. If so, this node cannot yet tell the client
-        /// that access is restricted. A peer with a full disk does not have to answer, because it cannot create topics
-        /// or store messages.
-        func lacksConfirmation(among peers: Peers) -> Bool {
+        /// Whether a missing confirmation is worth a long wait. A peer that cannot write to its disk is unlikely to
+        /// answer soon, and the wait would delay the deletions that free its disk.
+        func expectsConfirmation(among peers: Peers) -> Bool {
             unconfirmed.contains { node, progress in progress != nil || !peers.unwritable.contains(node) }
         }
     }
@@ -149,8 +148,9 @@ struct TopicConfirmations {
         current.unconfirmed = current.unconfirmed.filter { node, progress in
             asked.contains(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
         }
-        let isInDoubt = current.restrictsAccess && current.lacksConfirmation(among: peers)
-        let deadline = current.start + (isInDoubt ? Self.restrictionTimeout : Self.timeout)
+        let isInDoubt = current.restrictsAccess && !current.unconfirmed.isEmpty
+        let waitsLonger = isInDoubt && current.expectsConfirmation(among: peers)
+        let deadline = current.start + (waitsLonger ? Self.restrictionTimeout : Self.timeout)
         guard !current.unconfirmed.isEmpty, turn.now.monotonic < deadline else {
             for node in current.unconfirmed.keys { lagging[node] = turn.now.monotonic + Self.laggingTime }
             if !waiting.isEmpty { turn.schedule(.topicConfirmations, at: .zero) }
@@ -199,9 +199,7 @@ struct TopicConfirmations {
         let now = turn.now.monotonic
         lagging = lagging.filter { $0.value > now }
         let restrictsAccess = waiting.contains { $0.restrictsAccess }
-        let awaited = peers.asked(restrictsAccess: restrictsAccess).filter {
-            lagging[$0] == nil || (restrictsAccess && !peers.unwritable.contains($0))
-        }
+        let awaited = peers.asked(restrictsAccess: restrictsAccess).filter { restrictsAccess || lagging[$0] == nil }
         defer { waiting = [] }
         return Round(
             id: RequestID(origin: ledger.origin, loop: loop, number: turn.nextNumber()), writes: waiting,
