@@ -182,6 +182,19 @@ struct TopicConfirmationTests {
         #expect(replies(left) == earlier + ["changed vault"])
     }
 
+    @Test("do not confirm a private mask that only adds rights, while a slow peer still has a public one")
+    func widerPrivateMask() throws {
+        left.send(create(.standard), from: alice)
+        try exchange()
+        _ = left.ledger.changeTopic(vault, retention: nil, permission: .ownerOnly)
+        left.deliver()
+        left.send(change(to: PermissionMask(guest: [], owner: .all, group: .read)), from: alice)
+        try exchange(for: 3_000, recordsOf: [right])
+        #expect(replies(left) == ["created vault"])
+        try exchange()
+        #expect(replies(left) == ["created vault", "changed vault"])
+    }
+
     @Test("confirm an unchanged public mask without a slow peer")
     func unchangedPublicMask() throws {
         left.send(create(.standard), from: alice)

@@ -15,7 +15,7 @@ import Model
 /// writes that were made before the round began.
 ///
 /// If a peer is too slow, the round times out and its writes succeed anyway. The exception is a write that *restricts
-/// access*: it creates a private topic, makes a topic private, or reduces the rights on a private topic. Such a write
+/// access*: it creates a private topic, or sets a private mask on a topic that already exists. Such a write
 /// waits longer and then fails. Reporting success would be unsafe: the client might publish secrets while the slow peer
 /// still lets others read them. Such a write also waits for unreachable peers, until they are declared dead. A client
 /// can make a peer unreachable for a while, just by keeping it busy.

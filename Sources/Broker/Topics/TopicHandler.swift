@@ -189,11 +189,9 @@ package final class TopicHandler {
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
             isByOwnerOrAdmin: isOwner || context.access.isAdmin(principal))
-        // A request that removes rights fails unless every reachable peer confirms it. But this node keeps the new
-        // permissions even if the request fails. A retry therefore changes nothing here, yet it must still wait for the
-        // peers. That is why setting the same private permissions again also counts as removing rights.
-        let old = definition.settings.permission
-        let removesRights = permission.map { $0.isPrivate && ($0 == old || !$0.covers(old)) } ?? false
+        // A request that removes rights fails unless every live peer confirms it. Any private mask counts as such, even
+        // if it removes nothing on this node: a peer may have missed an earlier change, and still have a public mask.
+        let removesRights = permission?.isPrivate ?? false
         auditAndAcknowledge(action, result, removesRights: removesRights, reference, sessionIndex, &turn) {
             .topicChanged($0)
         }
