@@ -214,11 +214,6 @@ extension Peers {
     fileprivate func asked(restrictsAccess: Bool) -> Set<NodeID> { restrictsAccess ? living : Set(reachable) }
 }
 
-extension PermissionMask {
-    /// Whether these permissions restrict reading to certain users.
-    var isPrivate: Bool { !guest.contains(.read) }
-}
-
 extension TopicDefinition {
     /// Whether the two definitions have the same kind, durability, owner and groups. These are fixed at creation. If
     /// two nodes create a topic at the same time, both requests succeed only if these properties and the settings

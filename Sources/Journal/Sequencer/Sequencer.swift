@@ -285,7 +285,12 @@ package struct Sequencer: Sendable {
         // Every change contains all of the topic's settings. If two changes conflict, the one with the higher revision
         // wins. Suppose that this change removes rights while another node changes the retention. If the other change
         // won, it would restore the old rights. So a change that removes rights gets a much higher revision.
-        let removesRights = !settings.permission.covers(topic.settings.permission)
+        //
+        // Another user could remove the same rights here first, and restore them on another node. The owner's private
+        // mask must still win, so it counts as a removal in that case too.
+        let setsPrivateMask = permission?.isPrivate ?? false
+        let repeatsRemoval = isByOwnerOrAdmin && setsPrivateMask && RevisionStep.includesRemovalByUser(entry.revision)
+        let removesRights = repeatsRemoval || !settings.permission.covers(topic.settings.permission)
         let step: RevisionStep = !removesRights ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: entry.revision)
         // Older builds cannot read a change that names the owner. Omit the owner until all nodes are upgraded, so that

@@ -17,6 +17,10 @@ package enum RevisionStep: Sendable {
     /// record with a revision of 2^62 or more cannot be decoded.
     private static let limit: UInt64 = 4_000_000_000_000_000_000
 
+    /// Whether a revision includes a ``removalByUser`` since the last ``removalByOwner``. A million ordinary writes
+    /// count as one too.
+    package static func includesRemovalByUser(_ revision: UInt64) -> Bool { revision % ownerStep >= userStep }
+
     /// The revision that follows `known`.
     package func revision(after known: UInt64) -> UInt64 {
         guard known < Self.limit else { return known + 1 }

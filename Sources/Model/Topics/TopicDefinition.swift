@@ -199,6 +199,9 @@ package struct PermissionMask: Equatable, Sendable {
     /// Whether this mask grants every right that `other` grants.
     package func covers(_ other: PermissionMask) -> Bool { other.rawValue & ~rawValue == 0 }
 
+    /// Whether these permissions restrict reading to certain users.
+    package var isPrivate: Bool { !guest.contains(.read) }
+
     /// Everybody can read and publish; the owner can do everything.
     package static let standard = PermissionMask(
         guest: [.peek, .read, .create, .update, .execute], owner: .all,

@@ -117,6 +117,23 @@ struct StalePermissionTests {
         #expect(stale.sequencer.registry == changer.sequencer.registry)
     }
 
+    @Test("does not let a former manager undo the owner's private mask by setting it first")
+    func anticipatedRemoval() throws {
+        var (changer, stale) = (Node(1), Node(2))
+        let wall = changer.wall
+        try changer.create(topic)
+        stale.admit(changer.ownRecords)
+        _ = changer.sequencer.change(
+            topic, retention: nil, permission: .ownerOnly, isByOwnerOrAdmin: false, at: wall, into: &changer.batch)
+        try changer.setPermission(.ownerOnly, of: topic)
+        for mask in [PermissionMask.ownerOnly, .standard, .ownerOnly, .standard] {
+            _ = stale.sequencer.change(
+                topic, retention: nil, permission: mask, isByOwnerOrAdmin: false, at: wall, into: &stale.batch)
+        }
+        stale.admit(changer.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
+    }
+
     @Test("applies the changes of a losing creation only if both have the same owner", arguments: ["ann", "mal"])
     func losingCreation(owner: String) throws {
         var (winner, loser, third) = (Node(1), Node(2), Node(3))
