@@ -45,6 +45,21 @@ extension GroupTests {
         #expect(bench.lines(bob) == ["refused TOPIC_NOT_FOUND: topic \"$dead/work\" does not exist: create it first"])
     }
 
+    @Test("never leave dead letters to a user who lost the race to create their topic", arguments: [true, false])
+    func deadLettersOfLosingCreator(replaces: Bool) {
+        let bench = bench()
+        bench.create("work", mask: .ownerOnly)
+        bench.ledger.replaceTopic(topic("$dead/work"), owner: "bob")
+        bench.deliver()
+        var empty = Command.CreateTopic(name: topic("work"))
+        empty.replacesTopic = true
+        let command: Command = replaces ? .createTopic(empty) : .destroyTopic(topic("work"))
+        bench.send(command, from: bench.open(1))
+        let transitions: [TopicTransition] = bench.ledger.records.compactMap { $0.transition }
+        let deleted: [String] = transitions.filter { $0.after == nil }.map { $0.name.text }
+        #expect(deleted == ["$dead/work", "work"])
+    }
+
     @Test("leave dead letters to their owner where a topic was destroyed without them, and begin anew after them")
     func deadLettersRemain() {
         let bench = benchWithDeadLetter()
