@@ -195,6 +195,22 @@ struct TopicConfirmationTests {
         #expect(replies(left) == ["created vault", "changed vault"])
     }
 
+    @Test(
+        "confirm a private mask only when the peer has the topic, unless a node is too old", arguments: [true, false])
+    func creationOnThirdNode(hasOldNode: Bool) throws {
+        if hasOldNode { left.ledger.lowestWireVersion = WireVersions.confirmedCreators - 1 }
+        let third = TestLedger(home: TestLedger.origin(3))
+        third.replaceTopic(vault, owner: "alice")
+        left.ledger.replicate(from: third)
+        left.deliver()
+        left.send(change(to: .ownerOnly), from: alice)
+        try exchange()
+        #expect(replies(left).count == (hasOldNode ? 1 : 0))
+        right.ledger.replicate(from: third)
+        try exchange()
+        #expect(replies(left) == ["changed vault"])
+    }
+
     @Test("confirm an unchanged public mask without a slow peer")
     func unchangedPublicMask() throws {
         left.send(create(.standard), from: alice)

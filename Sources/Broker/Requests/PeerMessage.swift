@@ -95,6 +95,7 @@ package enum PeerMessage: Sendable {
         case .users: WireVersions.users
         case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
         case .webhooksDone: WireVersions.occupancy
+        case .registryProbe(let probe) where !probe.creators.isEmpty: WireVersions.confirmedCreators
         case .registryProbe, .registryProgress: WireVersions.topicConfirmations
         default: WireVersions.peerMessages
         }
@@ -233,8 +234,9 @@ extension PeerMessage {
             writer.u8(53)
             report.encode(into: &writer)
         case .registryProbe(let probe):
-            writer.u8(70)
+            writer.u8(probe.creators.isEmpty ? 70 : 72)
             probe.encode(into: &writer)
+            probe.encodeCreators(into: &writer)
         case .registryProgress(let progress):
             writer.u8(71)
             progress.encode(into: &writer)
@@ -311,6 +313,10 @@ extension PeerMessage {
             self = .webhooksDone(fingerprints)
         case 70: self = .registryProbe(try RegistryProbe(from: &reader))
         case 71: self = .registryProgress(try RegistryProgress(from: &reader))
+        case 72:
+            var probe = try RegistryProbe(from: &reader)
+            try probe.decodeCreators(from: &reader)
+            self = .registryProbe(probe)
         default: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()

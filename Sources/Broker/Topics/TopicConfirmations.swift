@@ -7,7 +7,8 @@ import Model
 /// public.
 ///
 /// A peer has confirmed a write when both of these are true:
-/// - The peer has received the write, and so uses the new permissions.
+/// - The peer has received the write, and so uses the new permissions. For a private mask, the peer must also have the
+///   topic's creation, which may come from a third node.
 /// - This node has every registry record that the peer wrote up to that moment. So no conflicting write is still on its
 ///   way.
 ///
@@ -42,6 +43,9 @@ struct TopicConfirmations {
     ///
     /// A write that restricts access never skips a live peer.
     private static let laggingTime = Duration.seconds(10)
+    /// Peers need not confirm that they have a creation that is older than this. They may no longer know the position
+    /// of its origin, because the log forgets old epochs.
+    private static let creationAge = Duration.seconds(86_400)
     /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
 
@@ -85,6 +89,8 @@ struct TopicConfirmations {
         /// How far this node had written to the topic registry when the round began. The peers must confirm that they
         /// have this node's registry records up to this position.
         let position: UInt64
+        /// See ``RegistryProbe/creators``.
+        let creators: [Origin: UInt64]
         let start: MonotonicTime
         let restrictsAccess: Bool
         /// The peers that this round is still waiting for. Each peer goes through two stages:
@@ -162,7 +168,8 @@ struct TopicConfirmations {
             }
         }
         for node in current.unconfirmed.filter({ $0.value == nil }).keys.sorted() where peers.reaches(node) {
-            let probe = RegistryProbe(id: current.id, peer: node, position: current.position)
+            var probe = RegistryProbe(id: current.id, peer: node, position: current.position)
+            if ledger.lowestWireVersion >= WireVersions.confirmedCreators { probe.creators = current.creators }
             turn.emit(.peerMessage(.registryProbe(probe), to: node, loop: 0))
         }
         turn.schedule(.topicConfirmations, at: min(turn.now.monotonic + current.interval, deadline))
@@ -200,10 +207,16 @@ struct TopicConfirmations {
         lagging = lagging.filter { $0.value > now }
         let restrictsAccess = waiting.contains { $0.restrictsAccess }
         let awaited = peers.asked(restrictsAccess: restrictsAccess).filter { restrictsAccess || lagging[$0] == nil }
+        var creators: [Origin: UInt64] = [:]
+        for write in waiting where write.restrictsAccess {
+            guard turn.now.wall < write.topic.definition.created.wall + Self.creationAge else { continue }
+            let creator = write.topic.definition.creator
+            if creator != ledger.origin { creators[creator] = ledger.registryPosition(of: creator) }
+        }
         defer { waiting = [] }
         return Round(
             id: RequestID(origin: ledger.origin, loop: loop, number: turn.nextNumber()), writes: waiting,
-            position: ledger.registryPosition(of: ledger.origin),
+            position: ledger.registryPosition(of: ledger.origin), creators: creators,
             start: now, restrictsAccess: restrictsAccess,
             unconfirmed: Dictionary(uniqueKeysWithValues: awaited.map { ($0, nil) }))
     }
@@ -252,15 +265,19 @@ package struct RegistryProbe: Equatable, Sendable {
     let id: RequestID
     let peer: NodeID
     let position: UInt64
+    /// The other origins that created the changed topics, and how many of their registry records the peer must have. A
+    /// peer that has a change but not the creation would still let another user create the topic.
+    var creators: [Origin: UInt64] = [:]
 
     /// Answers this probe: has the receiving node got the asking node's registry records? This method runs on the
     /// receiving node, and `ledger` is that node's ledger.
     func answer(from ledger: any Ledger) -> RegistryProgress {
         // The order matters: compute `isCaughtUp` before reading this node's own registry position. The position in the
         // answer then includes every registry record that this node wrote before it caught up.
-        let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
+        let hasCreations = creators.allSatisfy { ledger.registryPosition(of: $0.key) >= $0.value }
+        let isCaughtUp = hasCreations && ledger.registryPosition(of: id.origin) >= position
         return RegistryProgress(
-            probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,
+            probe: RegistryProbe(id: id, peer: peer, position: position), isCaughtUp: isCaughtUp, origin: ledger.origin,
             position: ledger.registryPosition(of: ledger.origin))
     }
 }
@@ -284,6 +301,23 @@ extension RegistryProbe {
 
     init(from reader: inout ByteReader) throws(FormatError) {
         (id, peer, position) = (try reader.request(), NodeID(rawValue: try reader.u64()), try reader.varint())
+    }
+
+    /// Writes ``creators``, which must be the last field of the message.
+    func encodeCreators(into writer: inout ByteWriter) {
+        for creator in creators.sorted(by: { $0.key < $1.key }) {
+            writer.u64(creator.key.node.rawValue)
+            writer.u64(creator.key.epoch.rawValue)
+            writer.varint(creator.value)
+        }
+    }
+
+    /// Reads ``creators`` from the rest of the message.
+    mutating func decodeCreators(from reader: inout ByteReader) throws(FormatError) {
+        while !reader.isAtEnd {
+            let (creator, count) = (try reader.origin(), try reader.varint())
+            creators[creator] = count
+        }
     }
 }
 

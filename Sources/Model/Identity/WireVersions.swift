@@ -16,6 +16,7 @@
 ///   consumer.
 /// - Version 11: presence entries and requests include the topic's generation and permissions, as known to the sender.
 /// - Version 12: each change to a topic's settings includes the topic's owner.
+/// - Version 13: a node confirms a private mask only if it also has the record that created the topic.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -23,7 +24,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...12)
+    package static let spoken = WireVersions(2...13)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -67,6 +68,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let spareGenerations: UInt8 = 11
     /// The first version in which each change to a topic's settings includes the topic's owner.
     package static let ownersInChanges: UInt8 = 12
+    /// The first version in which a node confirms a private mask only if it also has the topic's creation.
+    package static let confirmedCreators: UInt8 = 13
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound
