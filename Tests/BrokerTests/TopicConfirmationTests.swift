@@ -270,6 +270,18 @@ struct TopicConfirmationTests {
         #expect(replies(left) == ["created vault"])
     }
 
+    @Test("hold a private topic back while a peer that was declared dead still sends frames")
+    func peerWithoutGossip() throws {
+        let peers = LivingPeers(runs: [], stillHeard: [right.ledger.home.node])
+        left.run { $0.peersChanged(peers, at: left.now, into: &$1) }
+        left.send(create(.ownerOnly), from: alice)
+        try exchange(for: 3_000, recordsOf: [])
+        #expect(replies(left) == [])
+        left.run { $0.peersChanged(LivingPeers(runs: []), at: left.now, into: &$1) }
+        try exchange(recordsOf: [])
+        #expect(replies(left) == ["created vault"])
+    }
+
     @Test("repeat a probe that did not fit into the queue to the peer")
     func fullQueue() throws {
         left.send(create(.ownerOnly), from: alice)

@@ -9,6 +9,8 @@ package struct Peers {
     private(set) var unreachable = UnreachableNodes()
     /// Nodes that cannot write records to disk.
     private(set) var unwritable: [NodeID] = []
+    /// Nodes that are considered dead, but still exchange frames with this node.
+    private(set) var stillHeard: [NodeID] = []
     /// For each node, which of its past runs are fully replicated. A run lasts from the start of the node's process
     /// until it exits.
     package private(set) var ended = EndedRuns()
@@ -44,6 +46,7 @@ package struct Peers {
         }
         for node in reached { lostSince[node] = nil }
         unwritable = peers.unwritable
+        stillHeard = peers.stillHeard
         defer { (runs, ended) = (Set(peers.runs), peers.ended) }
         return Change(lost: lost, recovered: recovered, hasEndedRuns: ended != peers.ended)
     }

@@ -19,7 +19,8 @@ import Model
 /// access*: it creates a private topic, or sets a private mask on a topic that already exists. Such a write
 /// waits longer and then fails. Reporting success would be unsafe: the client might publish secrets while the slow peer
 /// still lets others read them. Such a write also waits for unreachable peers, until they are declared dead. A client
-/// can make a peer unreachable for a while, just by keeping it busy.
+/// can make a peer unreachable for a while, just by keeping it busy. It can even get a peer declared dead by flooding
+/// its gossip port, so the write also waits for dead peers that still send frames.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.
@@ -224,7 +225,9 @@ struct TopicConfirmations {
 
 extension Peers {
     /// The peers that must confirm a write.
-    fileprivate func asked(restrictsAccess: Bool) -> Set<NodeID> { restrictsAccess ? living : Set(reachable) }
+    fileprivate func asked(restrictsAccess: Bool) -> Set<NodeID> {
+        restrictsAccess ? living.union(stillHeard) : Set(reachable)
+    }
 }
 
 extension TopicDefinition {

@@ -402,10 +402,12 @@ package struct Replication {
 
     /// The peers that are considered alive.
     package var livingPeers: LivingPeers {
-        LivingPeers(
+        let stillHeard: [NodeID] = lanes.filter { !$0.isSilent && !living.contains($0.peer) }.map { $0.peer }
+        return LivingPeers(
             runs: lanes.compactMap { $0.isReachable && living.contains($0.peer) ? $0.run : nil },
             unreachable: living.filter { peer in index(of: peer).map { lanes[$0].isSilent } ?? true }.sorted(),
-            unwritable: lanes.compactMap { $0.isWritable ? nil : $0.peer }, ended: endedRuns.runs)
+            unwritable: lanes.compactMap { $0.isWritable ? nil : $0.peer }, stillHeard: stillHeard,
+            ended: endedRuns.runs)
     }
 
     /// The clients that are present in a topic, across all nodes. The list is unsorted.

@@ -7,14 +7,20 @@ package struct LivingPeers: Equatable, Sendable {
     package let unreachable: [NodeID]
     /// Nodes that currently cannot write to their disks. No peer messages are sent to them.
     package let unwritable: [NodeID]
+    /// Nodes that gossip does not report as alive, but that still exchange frames with this node. A flood of packets at
+    /// a node's gossip port can have this effect.
+    package let stillHeard: [NodeID]
     /// Says which past node processes have had all their records replicated.
     package let ended: EndedRuns
 
-    package init(runs: [Origin], unreachable: [NodeID] = [], unwritable: [NodeID] = [], ended: EndedRuns = EndedRuns())
-    {
+    package init(
+        runs: [Origin], unreachable: [NodeID] = [], unwritable: [NodeID] = [], stillHeard: [NodeID] = [],
+        ended: EndedRuns = EndedRuns()
+    ) {
         self.runs = runs
         self.unreachable = unreachable
         self.unwritable = unwritable
+        self.stillHeard = stillHeard
         self.ended = ended
     }
 }

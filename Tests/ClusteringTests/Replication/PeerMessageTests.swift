@@ -220,6 +220,18 @@ struct PeerMessageTests {
         }
     }
 
+    @Test("may be expected from a dead peer for as long as its frames arrive")
+    func deadButHeard() {
+        var bench = bench()
+        let (left, right) = (bench.left.id, bench.right.id)
+        bench.left.act { $0.reachable(right, false, in: &$1) }
+        bench.right.act { $0.reachable(left, false, in: &$1) }
+        pass(&bench, from: .milliseconds(125), to: .seconds(5))
+        #expect(bench.left.replication.livingPeers.stillHeard == [right])
+        pass(&bench, from: .milliseconds(5_125), to: .seconds(8), losingRight: true, losingLeft: true)
+        #expect(bench.left.replication.livingPeers.stillHeard.isEmpty)
+    }
+
     @Test(
         "to a silent peer are returned if their sender asked for that, and otherwise arrive later",
         arguments: [true, false])
