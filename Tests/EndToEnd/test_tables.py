@@ -262,6 +262,22 @@ def test_no_user_can_lock_the_owner_out_of_a_row(guarded, connect_client, topic)
     assert rows_of(guarded, topic, ann) == {"shared": 1, "taken": 4}
 
 
+@pytest.mark.parametrize("recreations", [[], [None], [{"users": ["ann", "eve"]}], [{"users": []}, None]])
+def test_a_write_needs_readers_after_somebody_else_deleted_the_private_row(guarded, connect_client, topic, recreations):
+    ann, eve = (connect_client(guarded, token(name, roles=["user"])) for name in ("ann", "eve"))
+    eve.create(topic, kind="table")
+    ann.publish(topic, 1, key="a", readers={"users": ["ann"]})
+    eve.publish(topic, None, key="a")
+    for number, readers in enumerate(recreations):
+        if number > 0:
+            eve.publish(topic, None, key="a")
+        eve.publish(topic, 2, key="a", readers=readers)
+    with pytest.raises(Refused, match="INVALID_MESSAGE.*readers"):
+        ann.publish(topic, "secret", key="a")
+    ann.publish(topic, 3, key="a", readers=None)
+    ann.publish(topic, 4, key="a")
+
+
 def test_statistics_do_not_count_hidden_rows(guarded, connect_client, topic):
     def counts(user):
         described = guarded.call("GET", f"/api/v1/topics/{quote(topic, safe='')}", token=user)[1]["data"]

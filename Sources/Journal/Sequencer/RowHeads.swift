@@ -5,6 +5,9 @@ import Model
 /// Deleted rows are remembered too. Otherwise an older version that arrives late would bring the row back.
 struct RowHeads: Sendable {
     private var tables: [TopicGeneration: [String: RowHead]]
+    /// The readers who may have lost a private row to another user. The entries count toward `limit`. They last until
+    /// the table is deleted or the node restarts.
+    private var displaced: [TopicGeneration: [String: DisplacedReaders]] = [:]
     /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
     private(set) var count: Int
     /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
@@ -35,7 +38,7 @@ struct RowHeads: Sendable {
     ///
     /// - Parameter original: the receipt of the first attempt, if this publish is a retry of one that another server
     ///   process accepted; otherwise nil. Such a retry does not overwrite the version from the first attempt.
-    func version(
+    mutating func version(
         of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
     ) -> Result<Change, SequencerRefusal> {
         guard let key = draft.key, let wish = draft.row else { return .failure(.notAStream) }
@@ -62,8 +65,27 @@ struct RowHeads: Sendable {
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
         guard isEnd || hasRoom(for: version, key: key, after: known, draft) else { return .failure(noRoom) }
+        if !isEnd, let known {
+            switch wish.readers {
+            case .changed: displaced[table]?[key]?.confirm(by: RowHead.writerHash(of: draft.publisher))
+            case .kept:
+                if Self.needsReaders(draft, after: known, displaced[table]?[key]) { return .failure(.rowNeedsReaders) }
+            }
+        }
         let isAsRead = isEnd && wish.former?.rank == known?.rank
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
+    }
+
+    /// Whether a write without readers could show its value to users whom the publisher does not expect.
+    private static func needsReaders(_ draft: Draft, after known: RowHead, _ displaced: DisplacedReaders?) -> Bool {
+        let writer = draft.row?.writer
+        if known.isDeleted, let readers = known.readers, known.writerHash != RowHead.writerHash(of: draft.publisher) {
+            // Somebody else has deleted the private row. This write would create it again as a public row.
+            guard let writer else { return true }
+            return readers.include(writer) || displaced?.include(writer) == true
+        }
+        guard let displaced else { return false }
+        return displaced.include(writer) && displaced.needConfirmation(by: RowHead.writerHash(of: draft.publisher))
     }
 
     /// Whether a write looks like a retry of `original`, but asks for other readers. Returns false if the row has been
@@ -114,12 +136,17 @@ struct RowHeads: Sendable {
 
     /// Stores `head` as the row's newest version, unless this version or a newer one is already known.
     ///
+    /// - Parameter isChecked: true if the version cannot displace any readers (see ``DisplacedReaders``).
     /// - Returns: `isNewest` is true if `head` was stored. `replaced` says who was allowed to read the previous
     ///   version.
-    mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
-        isNewest: Bool, replaced: FormerReaders
-    ) {
+    mutating func merge(
+        _ head: RowHead, key: String, from message: Message, isChecked: Bool, in table: TopicGeneration
+    ) -> (isNewest: Bool, replaced: FormerReaders) {
+        let publisher = message.publisher
+        var head = head
+        head.writerHash = RowHead.writerHash(of: publisher)
         let known = tables[table]?[key]
+        if let known, !isChecked { noteDisplacedReaders(between: known, and: head, key: key, from: message, in: table) }
         if let known, known.rank >= head.rank { return (false, .nobody) }
         tables[table, default: [:]][key] = head
         changeCount(by: Self.weight(of: head, key: key) - Self.weight(of: known, key: key), for: publisher)
@@ -127,7 +154,23 @@ struct RowHeads: Sendable {
         return (true, known.isDeleted ? .nobody : FormerReaders.nobody.adding(known.readers))
     }
 
+    /// Remembers the readers of the version that loses, if the other version takes the row away from them.
+    private mutating func noteDisplacedReaders(
+        between known: RowHead, and head: RowHead, key: String, from message: Message, in table: TopicGeneration
+    ) {
+        guard known.rank != head.rank else { return }
+        let isNewest = known.rank < head.rank
+        let (winner, loser) = isNewest ? (head, known) : (known, head)
+        let before = displaced[table]?[key]
+        guard winner.displaces(loser, message: isNewest ? message : nil, wasDisplaced: before != nil) else { return }
+        var after = before ?? DisplacedReaders()
+        after.add(loser, replacedBy: winner, hasRoom: count < limit && !isShortOfMemory)
+        displaced[table, default: [:]][key] = after
+        changeCount(by: after.weight(key: key) - (before?.weight(key: key) ?? 0), for: message.publisher)
+    }
+
     mutating func forget(_ table: TopicGeneration) {
+        for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { count -= readers.weight(key: key) }
         count -= Self.weight(of: tables.removeValue(forKey: table) ?? [:])
         if count <= limit { reserveUse = [:] }
     }

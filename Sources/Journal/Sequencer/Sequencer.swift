@@ -387,12 +387,16 @@ package struct Sequencer: Sendable {
     ///
     /// In the result, `isNewest` says whether the record is now the row's newest version. `replaced` holds the users
     /// who could read the previous version.
-    private mutating func mergeRow(_ record: Record) -> (isNewest: Bool, replaced: FormerReaders)? {
+    private mutating func mergeRow(_ record: Record, isRepeat: Bool = false) -> (
+        isNewest: Bool, replaced: FormerReaders
+    )? {
         guard let message = record.message, message.row != nil, let key = message.key, let head = RowHead(record),
             message.generation > registry.ended(message.topic)
         else { return nil }
         let table = TopicGeneration(name: message.topic, generation: message.generation)
-        return rows.merge(head, key: key, by: message.publisher, in: table)
+        // `publish` has checked this node's own updates against the version that they replace.
+        let isChecked = isRepeat || (record.origin == origin && message.event == RowEvent.update.rawValue)
+        return rows.merge(head, key: key, from: message, isChecked: isChecked, in: table)
     }
 
     private mutating func append(
@@ -432,7 +436,7 @@ package struct Sequencer: Sendable {
         guard record.position > held else {
             // Merge the row even though this node has received the record before. If the copy on disk is damaged, the
             // row was not loaded into `rows` at startup. Later writes to the row need to find it there.
-            _ = mergeRow(record)
+            _ = mergeRow(record, isRepeat: true)
             return .known
         }
         guard record.position == held + 1 else { return .early }

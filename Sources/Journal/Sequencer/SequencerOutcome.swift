@@ -12,6 +12,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowForbidden(RowEvent)
     /// The change would remove the table's owner from the row's readers.
     case rowHiddenFromOwner
+    /// The write has no readers, but somebody else has deleted or replaced the private row.
+    case rowNeedsReaders
     /// The write has the message id and the value of the row's current version, but other readers.
     case duplicateChangesReaders
     /// The row to delete does not exist, or is hidden from the publisher.

@@ -29,6 +29,9 @@ package struct RowReaders: Equatable, Sendable {
     /// The total length of all names in bytes.
     package var byteCount: Int { (users + groups).reduce(0) { $0 + $1.utf8.count } }
 
+    /// Whether the list is short enough to store.
+    var isWithinLimits: Bool { users.count + groups.count <= Self.limit && byteCount <= Self.byteLimit }
+
     private static func ordered(_ names: [String]) -> [String] {
         var ordered: [String] = []
         for name in names.sorted(by: { $0.bytesPrecede($1) }) where ordered.last?.hasSameBytes(as: name) != true {
@@ -90,9 +93,7 @@ package enum FormerReaders: Equatable, Sendable {
             let all = known.union(readers)
             // If `all` is too long to store, keep only `readers`. Do not return `.everybody` instead: that would reveal
             // the row's key to users who never had access to the row.
-            let isShort =
-                all.users.count + all.groups.count <= RowReaders.limit && all.byteCount <= RowReaders.byteLimit
-            return isShort ? .some(all) : .some(readers)
+            return all.isWithinLimits ? .some(all) : .some(readers)
         }
     }
 

@@ -43,6 +43,8 @@ package struct RowHead: Equatable, Sendable {
     package let rank: RowRank
     /// Whether the row is deleted.
     package let isDeleted: Bool
+    /// A hash of the user who wrote this version; 0 if unknown. The sequencer sets it, and it is not stored on disk.
+    package var writerHash: UInt32 = 0
     package let readers: RowReaders?
     package let former: FormerReaders
 

@@ -14,6 +14,10 @@ extension Refusal {
         case .rowForbidden(let event): self = .permissionDenied(action: "\(event) the row", topic: topic.text)
         case .rowHiddenFromOwner:
             self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
+        case .rowNeedsReaders:
+            self = .invalidMessage(
+                "this row was private, but another write has deleted it or changed its readers: "
+                    + "send \"readers\" (null makes the row public)")
         case .duplicateChangesReaders:
             self = .invalidMessage("this \"messageId\" was used to write the row with other \"readers\": use a new id")
         case .rowUnknown: self = .rowUnknown(topic, key ?? "")

@@ -162,6 +162,79 @@ struct RowTests {
         #expect(batch.last?.record.message?.row?.readers == bob)
     }
 
+    /// Two sequencers that know the table, and the records that each has written.
+    private struct Pair {
+        var nodes: [Sequencer]
+        let wall: WallTime
+        var written: [[Sequenced]] = [[], []]
+
+        /// Returns the refusal; nil if the row was written.
+        mutating func publish(_ draft: Draft, on node: Int) -> SequencerRefusal? {
+            var batch: [Sequenced] = []
+            let result = nodes[node].publish(draft, at: wall, into: &batch)
+            written[node] += batch
+            if case .failure(let refusal) = result { return refusal }
+            return nil
+        }
+
+        /// Sends all records to the other node, including those that it already has.
+        mutating func replicate() {
+            var batch: [Sequenced] = []
+            for node in 0..<2 {
+                for item in written[1 - node] { _ = nodes[node].admit(item.record, at: wall, into: &batch) }
+            }
+        }
+    }
+
+    private func makePair() throws -> Pair {
+        var first = Sequencer(start: SequencerStart(origin: own))
+        var batch: [Sequenced] = []
+        _ = try first.create(
+            table, kind: .table, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
+            into: &batch
+        ).get()
+        var pair = Pair(nodes: [first, Sequencer(start: SequencerStart(origin: peer))], wall: wall)
+        pair.written[0] = batch
+        pair.replicate()
+        return pair
+    }
+
+    /// A write to the row `a`. The user `root` is an admin.
+    private func write(by user: String, for users: [String]? = nil) -> Draft {
+        var readers = RowDraft.Readers.kept
+        if let users { readers = .changed(RowReaders(users: users, groups: [])) }
+        let writer: Principal? = user == "root" ? nil : Principal(user: user, roles: [])
+        return draft("a", "1", readers: readers, writer: writer, user: user)
+    }
+
+    @Test("asks for readers after a private row has lost against another user's row", arguments: [0, 1, 2], [0, 1])
+    func lostCreation(way: Int, node: Int) throws {
+        var pair = try makePair()
+        let shared = ["ann", "bob", "eve"]
+        let attacks: [[[String]?]] = [[nil, nil, nil], [shared, shared], [nil, ["eve"], shared]]
+        _ = pair.publish(write(by: "ann", for: ["ann", "bob"]), on: 0)
+        for users in attacks[way] { _ = pair.publish(write(by: "eve", for: users), on: 1) }
+        pair.replicate()
+        let drafts = [
+            write(by: "ann"), write(by: "eve", for: shared), write(by: "ann"), write(by: "bob"),
+            write(by: "ann", for: ["ann"]), write(by: "ann"),
+        ]
+        let refusals: [SequencerRefusal?] = drafts.map { pair.publish($0, on: node) }
+        let expected: [SequencerRefusal?] = [.rowNeedsReaders, nil, .rowNeedsReaders, .rowNeedsReaders, nil, nil]
+        #expect(refusals == expected)
+    }
+
+    @Test("does not ask for readers after a reader or an admin has shared a row", arguments: ["bob", "root"], [0, 1])
+    func sharing(user: String, node: Int) throws {
+        var pair = try makePair()
+        _ = pair.publish(write(by: "ann", for: ["ann", "bob"]), on: 0)
+        pair.replicate()
+        let shared = pair.publish(write(by: user, for: ["ann", "bob", "eve"]), on: 1)
+        pair.replicate()
+        let updated = pair.publish(write(by: "ann"), on: node)
+        #expect(shared == nil && updated == nil)
+    }
+
     @Test("writes its own copy of a peer's row without replacing a newer version")
     func duplicate() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
