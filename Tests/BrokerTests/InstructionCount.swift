@@ -2,7 +2,7 @@ import Glibc
 
 /// Counts machine instructions, so that tests can compare amounts of work without a clock.
 ///
-/// A child process traces this thread with ptrace(2) and executes the work in single steps. Each step takes a few
+/// The work runs in single steps: with ``TrapFlag`` on x86-64, and otherwise with ptrace(2). Each step takes a few
 /// microseconds. So tests should count only the input that matters, and not its preparation.
 ///
 /// The count does not depend on the load of the machine. It still varies by a few hundred instructions, because each
@@ -14,17 +14,26 @@ enum InstructionCount {
         return of(work)
     }
 
-    /// The number of instructions that `work` executes; nil if the system does not allow ptrace.
+    /// The number of instructions that `work` executes; nil if the system does not allow single steps.
     ///
     /// The same code must have run before. Swift sets up types and globals at their first use, which takes thousands
     /// of instructions. Without an earlier run, the count would depend on the order of the tests.
     static func of(_ work: () -> Void) -> Int? {
+        #if arch(x86_64)
+            TrapFlag.count(work) ?? byTracing(work)
+        #else
+            byTracing(work)
+        #endif
+    }
+
+    /// Like ``of(_:)``, but always counts in a child process that traces this thread.
+    static func byTracing(_ work: () -> Void) -> Int? {
         let board = mmap(nil, 4_096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0)!
             .assumingMemoryBound(to: Int.self)
         defer { munmap(board, 4_096) }
-        let (trace, thread, allocator) = (Self.trace, Self.currentThread(), Allocator())
+        let (trace, thread, tally) = (Self.trace, Self.currentThread(), Tally())
         let tracer = fork()
-        if tracer == 0 { follow(thread, trace, allocator, board) }
+        if tracer == 0 { follow(thread, trace, tally, board) }
         allowTracingByChildren()
         board[Place.isAllowed] = 1
         while board[Place.answer] == 0 { usleep(100) }
@@ -50,6 +59,37 @@ enum InstructionCount {
         /// An `iovec` that tells ptrace where to put the registers.
         static let registerVector = 6
         static let registers = 8
+    }
+
+    /// Turns single steps into a number of instructions.
+    struct Tally {
+        private let allocator = Allocator()
+        private var count = 0
+        private var repetitions = 0
+        private var previous = -1
+        /// While the thread is in the allocator, this is the address at which counting continues. Otherwise it is 0.
+        private var resumeAddress = 0
+
+        /// The number of instructions so far.
+        ///
+        /// Depending on the addresses, memcpy uses `rep movsb`, which takes a step for each byte, or a loop that takes
+        /// about one for every 12 bytes. Both must count alike.
+        var total: Int { count + repetitions / 12 }
+
+        /// Counts the instruction at `address`. Calls `returnAddress` only at the first instruction of a function.
+        mutating func addStep(at address: Int, returnAddress: () -> Int) {
+            if address == resumeAddress { resumeAddress = 0 }
+            guard resumeAddress == 0 else { return }
+            if address == allocator.malloc || address == allocator.free {
+                resumeAddress = returnAddress()
+                count += Allocator.instructionsPerCall
+            } else if address == previous {
+                repetitions += 1
+            } else {
+                count += 1
+            }
+            previous = address
+        }
     }
 
     /// The addresses of `malloc` and `free`.
@@ -116,7 +156,7 @@ enum InstructionCount {
 
     /// The code of the child process. After a fork it must not allocate memory or take a lock.
     private static func follow(
-        _ thread: Int32, _ trace: Trace, _ allocator: Allocator, _ board: UnsafeMutablePointer<Int>
+        _ thread: Int32, _ trace: Trace, _ emptyTally: Tally, _ board: UnsafeMutablePointer<Int>
     ) -> Never {
         let (singleStep, detach, seize, interrupt): (Int32, Int32, Int32, Int32) = (9, 17, 0x4206, 0x4207)
         let allThreads: Int32 = 0x4000_0000  // __WALL
@@ -130,29 +170,14 @@ enum InstructionCount {
         _ = waitpid(thread, &status, allThreads)
         // Answer only now that the thread has stopped. Otherwise it could do some of the work before the first step.
         board[Place.answer] = 1
-        var (count, repetitions, previous) = (0, 0, -1)
-        // While the thread is in the allocator, this is the address at which counting continues. Otherwise it is 0.
-        var resumeAddress = 0
+        var tally = emptyTally
         while board[Place.isDone] == 0, trace(singleStep, thread, 0, 0) == 0 {
             _ = waitpid(thread, &status, allThreads)
             guard board[Place.isCounting] == 1 else { continue }
             let registers = Registers(of: thread, trace, board)
-            let address = registers.instructionAddress
-            if address == resumeAddress { resumeAddress = 0 }
-            guard resumeAddress == 0 else { continue }
-            if address == allocator.malloc || address == allocator.free {
-                resumeAddress = registers.returnAddress
-                count += Allocator.instructionsPerCall
-            } else if address == previous {
-                repetitions += 1
-            } else {
-                count += 1
-            }
-            previous = address
+            tally.addStep(at: registers.instructionAddress) { registers.returnAddress }
         }
-        // Depending on the addresses, memcpy uses `rep movsb`, which takes a step for each byte, or a loop that takes
-        // about one for every 12 bytes. Both must count alike.
-        board[Place.count] = count + repetitions / 12
+        board[Place.count] = tally.total
         _ = trace(detach, thread, 0, 0)
         _exit(0)
     }
