@@ -70,6 +70,8 @@ final class Bench {
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.
     private var counted: Int?
+    /// If false, ``lines(_:)`` leaves out notices. That saves time if there are millions.
+    var keepsNotices = true
     /// If false, ``instructions(_:)`` only runs its body, and returns nil.
     var countsInstructions = true
 
@@ -263,7 +265,8 @@ final class Bench {
         case .report(let id): reports.append(id)
         case .interest(let id, let added, let removed):
             if !added.isEmpty || !removed.isEmpty { interests.append((id, added, removed)) }
-            announced = announced.filter { !removed.contains($0) } + added
+            if !removed.isEmpty { announced.removeAll(where: Set(removed).contains) }
+            announced += added
         case .announce(let more): changes += more
         case .confirmAnnouncements(let id): interests.append((id, [], []))
         case .peerMessage(let peerMessage, ledger.home.node, let loop):
@@ -356,8 +359,9 @@ final class Bench {
     }
 
     private func tell(_ connections: [ConnectionID], _ notice: Notice) {
+        let line = keepsNotices && !connections.isEmpty ? Words.of(notice) : nil
         for connection in connections {
-            heard[connection, default: []].append(Words.of(notice))
+            if let line { heard[connection, default: []].append(line) }
             onNotice(connection, notice)
         }
     }

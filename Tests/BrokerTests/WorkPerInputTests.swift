@@ -88,7 +88,7 @@ struct WorkPerInputTests {
     /// elements takes more.
     private static let allowedGrowth = 8 * Crowd.full
 
-    /// Returns how many more instructions each input takes in `many` than in a small crowd; nil if counting fails.
+    /// At most how many more instructions each input takes in `many` than in a small crowd; nil if counting fails.
     private func measure(_ inputs: [Input], in many: Crowd) -> [Input: Int]? {
         let (few, rehearsal) = (Crowd(size: 20), Crowd(size: 20))
         var growths: [Input: Int] = [:]
@@ -104,7 +104,14 @@ struct WorkPerInputTests {
             // compared.
             var growth = Int.max
             for attempt in 0..<6 where growth > Self.allowedGrowth {
-                guard let alone = few.take(input, attempt), let crowded = many.take(input, attempt) else { return nil }
+                guard let crowded = many.take(input, attempt) else { return nil }
+                // If the whole work is within the limit, so is its growth. That saves the second count.
+                if crowded <= Self.allowedGrowth {
+                    few.takeUncounted(input, attempt)
+                    growth = crowded
+                    break
+                }
+                guard let alone = few.take(input, attempt) else { return nil }
                 growth = min(growth, crowded - alone)
             }
             growths[input] = growth
@@ -136,6 +143,7 @@ private final class Crowd {
         settings.requests.perConnection = .max
         settings.connections.pendingRequests = .max
         bench = Bench(settings: settings)
+        bench.keepsNotices = false
         client = bench.open(0)
         waiting = bench.open(1)
         bench.run { [bench] shard, effects in shard.startQueueGroups(at: bench.now, into: &effects) }
@@ -218,9 +226,9 @@ private final class Crowd {
     }
 
     /// Gives the shard one more input at full speed.
-    func takeUncounted(_ input: WorkPerInputTests.Input) {
+    func takeUncounted(_ input: WorkPerInputTests.Input, _ attempt: Int = 0) {
         bench.countsInstructions = false
-        _ = take(input, 0)
+        _ = take(input, attempt)
         bench.countsInstructions = true
     }
 
