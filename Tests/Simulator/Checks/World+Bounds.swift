@@ -7,17 +7,19 @@ extension World {
     package func watchBounds() {
         for process in nodes.compactMap(\.process) {
             let settings = process.node.settings.replication
+            let replication = process.plane.replication
             for member in process.plane.members {
-                guard let lane = process.plane.replication.lag(of: member.id, at: now) else { continue }
+                guard let lane = replication.lag(of: member.id, at: now) else { continue }
                 if lane.unreceivedBytes > settings.windowBytes + 2 * LaneFrame.targetBytes {
                     exceeded.append(
                         "node \(process.node.index) has \(lane.unreceivedBytes) bytes on the way to \(member.id)")
                 }
             }
-            if !allowsEarlyRecords, process.plane.replication.counters.recordsEarly > 0 {
+            if !allowsEarlyRecords, replication.counters.recordsEarly > 0 {
                 exceeded.append("node \(process.node.index) was sent records without those before them")
             }
         }
-        after(.milliseconds(50)) { [weak self] in self?.watchBounds() }
+        // One weak reference would make every later retain and release of the world slower.
+        after(.milliseconds(50)) { [unowned self] in watchBounds() }
     }
 }

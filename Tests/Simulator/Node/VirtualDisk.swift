@@ -142,8 +142,9 @@ package final class VirtualDisk {
     func withLog<Result>(_ body: (inout Log) throws -> Result) rethrows -> Result { try body(&log) }
 
     /// A random duration under the current conditions, multiplied by the disk's slowness.
-    private func duration(_ range: KeyPath<Conditions, ClosedRange<Duration>>) -> Duration {
-        world.randomDuration(world.network.conditions[keyPath: range]) * node.slowness
+    private func duration(_ range: (Conditions) -> ClosedRange<Duration>) -> Duration {
+        let normal = world.randomDuration(range(world.network.conditions))
+        return node.slowness == 1 ? normal : normal * node.slowness
     }
 
     private func later(_ delay: Duration, _ body: @escaping (VirtualDisk) -> Void) {

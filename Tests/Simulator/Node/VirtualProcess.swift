@@ -13,6 +13,8 @@ package final class VirtualProcess {
     package let disk: VirtualDisk
     package private(set) var plane: ControlPlane
     private var membership: Membership
+    /// The membership's next deadline; nil after a change. Asking for it copies the whole membership.
+    private var membershipDeadline: MonotonicTime?
     var links = VirtualLinks()
     private(set) var front: Front?
     /// Event loops were told that all records up to this local sequence number are stored.
@@ -72,7 +74,8 @@ package final class VirtualProcess {
     func start() {
         ledger.onBatch = { [unowned self] batch, woken in
             disk.append(batch)
-            for entry in batch where entry.record.origin == identity.origin && entry.record.position > 0 {
+            let origin = identity.origin
+            for entry in batch where entry.record.origin == origin && entry.record.position > 0 {
                 unreplicated.append((entry.sequence, entry.record.slot, entry.record.position))
             }
             inbox.append(.sequenced(batch))
@@ -146,6 +149,7 @@ package final class VirtualProcess {
         guard isRunning else { return }
         var effects: [MembershipEffect] = []
         body(&membership, world.now, &effects)
+        membershipDeadline = nil
         for effect in effects {
             switch effect {
             case .send(let packet, let peer, let peerBoot, _): sendGossip(packet, to: peer, boot: peerBoot)
@@ -175,8 +179,9 @@ package final class VirtualProcess {
     }
 
     private func scheduleTick() {
-        let next = min(membership.nextDeadline, plane.nextDeadline(after: world.now))
-        let deadline = max(next, world.now + .microseconds(10))
+        let (now, gossipAt) = (world.now, membershipDeadline ?? membership.nextDeadline)
+        membershipDeadline = gossipAt
+        let deadline = max(min(gossipAt, plane.nextDeadline(after: now)), now + .microseconds(10))
         guard deadline < tickAt else { return }
         tickAt = deadline
         world.at(deadline) { [weak self] in
@@ -260,15 +265,14 @@ package final class VirtualProcess {
     private func checkReplicas(through sequence: UInt64) {
         let told = unreplicated.prefix { $0.sequence <= sequence }
         unreplicated.removeFirst(told.count)
+        guard world.checksReplicas, !told.isEmpty else { return }
         let running = world.nodes.compactMap(\.process)
         // The disk of a stopped node cannot be checked now.
-        guard world.checksReplicas, running.count == world.nodes.count else { return }
+        guard running.count == world.nodes.count else { return }
         let needed = min(node.settings.replication.replicas, running.count) / 2
+        let vectors = running.filter { $0 !== self }.map { $0.plane.replication.durableVector }
         for record in told {
-            let holders = running.count { process in
-                process !== self
-                    && process.plane.replication.durableVector[identity.origin, record.slot] >= record.position
-            }
+            let holders = vectors.count { $0[identity.origin, record.slot] >= record.position }
             guard holders < needed else { continue }
             return world.exceeded.append(
                 "node \(node.index) says that record \(record.position) of \(record.slot) is replicated, and "

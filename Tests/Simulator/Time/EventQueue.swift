@@ -13,13 +13,13 @@ struct EventQueue {
     private var lastNumber: UInt64 = 0
 
     /// The time of the next event; nil if there is none.
-    var nextTime: MonotonicTime? { heap.first?.at }
+    var nextTime: MonotonicTime? { heap.isEmpty ? nil : heap[0].at }
 
     mutating func insert(at time: MonotonicTime, _ action: @escaping () -> Void) {
         lastNumber += 1
         heap.append(Event(at: time, number: lastNumber, action: action))
         var child = heap.count - 1
-        while child > 0, Self.precedes(heap[child], heap[(child - 1) / 2]) {
+        while child > 0, precedes(child, (child - 1) / 2) {
             heap.swapAt(child, (child - 1) / 2)
             child = (child - 1) / 2
         }
@@ -31,17 +31,16 @@ struct EventQueue {
         var parent = 0
         while true {
             var least = parent
-            for child in [2 * parent + 1, 2 * parent + 2]
-            where child < heap.count && Self.precedes(heap[child], heap[least]) {
-                least = child
-            }
+            let (left, right) = (2 * parent + 1, 2 * parent + 2)
+            if left < heap.count, precedes(left, least) { least = left }
+            if right < heap.count, precedes(right, least) { least = right }
             guard least != parent else { return event }
             heap.swapAt(parent, least)
             parent = least
         }
     }
 
-    private static func precedes(_ left: Event, _ right: Event) -> Bool {
-        (left.at, left.number) < (right.at, right.number)
+    private func precedes(_ left: Int, _ right: Int) -> Bool {
+        (heap[left].at, heap[left].number) < (heap[right].at, heap[right].number)
     }
 }
