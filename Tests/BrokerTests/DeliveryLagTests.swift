@@ -57,7 +57,10 @@ struct DeliveryLagTests {
 
     /// The numbers that a client has received since the last call.
     private func received(_ client: ConnectionID) -> [Int] {
-        bench.lines(client).compactMap { $0.split(separator: " ").last.flatMap { Int($0) } }
+        bench.lines(client).compactMap { (line: String) -> Int? in
+            let space = line.utf8.lastIndex(of: UInt8(ascii: " "))
+            return Int(line[(space.map(line.utf8.index(after:)) ?? line.startIndex)...])
+        }
     }
 
     /// Checks that a burst of 1,000 messages does not delay another topic, and that `clients` still get all of it.

@@ -274,8 +274,9 @@ extension GroupTests {
 
     /// Publishes messages of 100 KB, and delivers each one at once.
     private func publishLarge(_ count: Int, to name: String, _ bench: Bench) {
+        let payload = "\"\(String(repeating: "x", count: 100_000))\""
         for _ in 0..<count {
-            bench.publish(name, "\"\(String(repeating: "x", count: 100_000))\"")
+            bench.publish(name, payload)
             bench.deliver()
         }
     }

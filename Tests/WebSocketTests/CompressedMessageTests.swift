@@ -30,9 +30,9 @@ func compressed(
                 precondition(code == Z_OK || code == Z_STREAM_END, "a peer's room is enough")
             }
         }
-        result += output.dropLast(Int(stream.avail_out))
+        result += output[..<(output.count - Int(stream.avail_out))]
     } while !rest.isEmpty
-    return endsForGood ? result : Array(result.dropLast(4))
+    return endsForGood ? result : Array(result[..<(result.count - 4)])
 }
 
 @Suite("A compressed message")
@@ -306,7 +306,7 @@ struct CompressedMessageTests {
                     return inflate(&stream, Z_SYNC_FLUSH)
                 }
                 guard code == Z_OK || code == Z_BUF_ERROR else { return nil }
-                result += piece.dropLast(Int(stream.avail_out))
+                result += piece[..<(piece.count - Int(stream.avail_out))]
                 if stream.avail_out == 64 { return result }
             }
         }

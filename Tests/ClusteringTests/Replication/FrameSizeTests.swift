@@ -10,7 +10,8 @@ struct FrameSizeTests {
     private func names(_ count: Int, _ prefix: String) throws -> [TopicName] {
         try (0..<count).map { number in
             let start = "\(prefix)/\(number)/"
-            return try TopicName(start + String(repeating: "x", count: TopicName.maximumLength - start.utf8.count))
+            let padding = [UInt8](repeating: UInt8(ascii: "x"), count: TopicName.maximumLength - start.utf8.count)
+            return try TopicName(start + String(decoding: padding, as: UTF8.self))
         }
     }
 

@@ -8,7 +8,10 @@ struct PackedListTests {
         let values: [UInt64]
 
         init(_ values: [UInt64]) { self.values = values }
-        init(columns: Columns) { values = columns.indices.map { columns[$0] } }
+        init(columns row: Columns) {
+            // This target is not optimized, so a loop would take half of the tests' time.
+            values = [row[0], row[1], row[2], row[3], row[4], row[5], row[6], row[7], row[8], row[9]]
+        }
         var columns: Columns { Columns { values[$0] } }
     }
 
