@@ -2,7 +2,10 @@
 
 import contextlib
 import json
+import re
+import shutil
 import socket
+import subprocess
 import threading
 from pathlib import Path
 
@@ -20,6 +23,8 @@ from wire import masked
 
 ROOT = token("root", ["admin"])
 MEMORY = 48 * MEBIBYTE
+# The size of a new connection's buffer on the smallest nodes.
+RECEIVE_BUFFER = 16_384
 # The response has about 100 KB, and needs no token.
 REQUEST = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n"
 # In seconds. After a minute, timeouts would empty the sockets even without a limit.
@@ -126,27 +131,33 @@ def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
 
 def test_the_node_frees_unread_input_while_its_event_loops_are_blocked(small):
     with contextlib.ExitStack() as stack:
-        wires = [stack.enter_context(raw(small, f"/live?token={ROOT}")[0]) for _ in range(1_200)]
+        wires = [stack.enter_context(raw(small, f"/live?token={ROOT}")[0]) for _ in range(4_000)]
         for loop in loop_threads(small):
             stack.enter_context(frozen(loop))
         for wire in wires:
             with contextlib.suppress(ConnectionError):
-                wire.sendall(bytes(60_000))
+                wire.sendall(bytes(RECEIVE_BUFFER))
         eventually("the input fits", lambda: sum(unread for _, unread in queues(small.front)) < MEMORY, LIMIT)
     assert despite_eviction(small, lambda: small.call("GET", "/healthz"))[0] == 200
 
 
+@pytest.mark.skipif(not shutil.which("ss"), reason="ss is not installed")
 def test_the_node_resets_a_flood_of_input_as_soon_as_it_is_above_its_limit():
-    limit, size = 128 * MEBIBYTE, 60_000
+    limit, size = MEMORY, 7_000  # fits into the first window, so it arrives at once
     raise_own_limit()
     with Cluster(1, "--limits-memory-bytes", str(limit)) as cluster, contextlib.ExitStack() as stack:
         node = cluster[0]
-        wires = [stack.enter_context(raw(node)[0]) for _ in range(2_400)]
+        wires = [stack.enter_context(raw(node)[0]) for _ in range(5_400)]
         for loop in loop_threads(node):
             stack.enter_context(frozen(loop))
         # Stay below 112.5% of the limit, where the node resets sockets in any case.
-        count = (limit * 107 // 100 - memory(node, "RssAnon")) // size
-        for wire in wires[:count]:
+        room = limit * 107 // 100 - memory(node, "RssAnon")
+        for wire in wires[:100]:
+            wire.sendall(bytes(size))
+        # The kernel's overhead is a large part of such small buffers, so measure it.
+        sockets = subprocess.check_output(["ss", "-tmn", f"sport = :{address(node)[1]}"], text=True)
+        per_socket = sum(map(int, re.findall(r"skmem:\(r(\d+)", sockets))) // 100
+        for wire in wires[100 : room // per_socket]:
             with contextlib.suppress(ConnectionError):
                 wire.sendall(bytes(size))
         eventually("the node has reset sockets", lambda: "it resets their connections" in node.log.read_text(), LIMIT)

@@ -80,7 +80,8 @@ package struct Front: Sendable {
         }
         let shared = FrontShared(
             conversation: conversation,
-            http: serving.takeover(), admission: admission)
+            http: serving.takeover(), admission: admission,
+            receiveBudget: ReceiveBudget.make(memoryLimit: settings.memoryLimit))
         return Front(ports: ports, shared: shared, authentication: inUse, security: InUse(nil), gate: gate)
     }
 

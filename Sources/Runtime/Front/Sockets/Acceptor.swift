@@ -53,6 +53,7 @@ final class Acceptor: PolledSocket, ChannelOutboundHandler {
                 continue
             }
             SocketMemory.include(socket)
+            service.receiveBudget?.limit(accepted: socket)
             let front = fronts[nextFront]
             nextFront = (nextFront + 1) % fronts.count
             if front.eventLoop.inEventLoop {
@@ -98,6 +99,9 @@ final class ListenerService: Sendable {
 
     fileprivate var admission: AdmissionControl { shared.admission }
 
+    /// See ``FrontShared/receiveBudget``.
+    var receiveBudget: ReceiveBudget? { shared.receiveBudget }
+
     /// Starts to serve a new connection. Call it on the loop of `front`.
     fileprivate func serve(
         _ descriptor: CInt, from peer: NetworkAddress?, permit: ConnectionPermit, on front: FrontPort
@@ -107,7 +111,8 @@ final class ListenerService: Sendable {
             return permit.end()
         }
         loop.counters[.accepted] += 1
-        let socket = BareSocket(descriptor, from: peer, permit: permit, loop: loop)
+        let buffer = receiveBudget.map { ReceiveBuffer(budget: $0) }
+        let socket = BareSocket(descriptor, from: peer, permit: permit, receiveBuffer: buffer, loop: loop)
         let sniffer = Sniffer(loop: loop, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP)
         sniffer.start(on: socket)
         guard let context = security?.value else { return }

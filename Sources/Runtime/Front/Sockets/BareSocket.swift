@@ -29,13 +29,18 @@ final class BareSocket: PolledSocket {
     private(set) var reader: (any SocketReader)?
     private let loop: FrontLoop
     private let permit: ConnectionPermit
+    private var receiveBuffer: ReceiveBuffer?
     private var onClose: (() -> Void)?
 
     /// Takes over the descriptor and the permit. Call ``start(reader:)`` next.
-    init(_ descriptor: CInt, from peer: NetworkAddress?, permit: ConnectionPermit, loop: FrontLoop) {
+    init(
+        _ descriptor: CInt, from peer: NetworkAddress?, permit: ConnectionPermit, receiveBuffer: ReceiveBuffer?,
+        loop: FrontLoop
+    ) {
         self.descriptor = descriptor
         self.peer = peer
         self.permit = permit
+        self.receiveBuffer = receiveBuffer
         self.loop = loop
     }
 
@@ -65,6 +70,7 @@ final class BareSocket: PolledSocket {
             let count = recv(descriptor, buffer.baseAddress, buffer.count, 0)
             if count < 0, errno == EAGAIN || errno == EINTR { return }
             guard count > 0 else { return close(wasReset: count < 0) }
+            receiveBuffer?.recordRead(of: count, from: descriptor)
             reader.receive(UnsafeRawBufferPointer(rebasing: buffer[..<count]))
             guard hasHungUp else { return }
         }
@@ -108,7 +114,8 @@ final class BareSocket: PolledSocket {
             try options?.setOption(.maxMessagesPerRead, value: 1)
             if !isReading { try options?.setOption(.autoRead, value: false) }
             loop.sessionlessChannels.register(opened, permit)
-            try opened.pipeline.syncOperations.addHandler(SocketMemoryHandler(descriptor, from: peer, loop: loop))
+            let memory = SocketMemoryHandler(descriptor, from: peer, receiveBuffer: receiveBuffer.take(), loop: loop)
+            try opened.pipeline.syncOperations.addHandler(memory)
             for handler in handlers { try opened.pipeline.syncOperations.addHandler(handler) }
             if let action = onClose.take() { opened.closeFuture.assumeIsolated().whenComplete { _ in action() } }
         } catch {
@@ -129,6 +136,7 @@ final class BareSocket: PolledSocket {
     }
 
     private func reportEnd(to reader: any SocketReader, wasReset: Bool) {
+        receiveBuffer = nil
         onClose.take()?()
         reader.socketClosed(wasReset: wasReset, permit: permit)
     }

@@ -10,11 +10,17 @@ final class FrontShared: Sendable {
     let conversation: ConversationContext
     let http: HTTPTakeover
     let admission: AdmissionControl
+    /// Nil if the kernel chooses the sizes of the receive buffers.
+    let receiveBudget: ReceiveBudget?
 
-    init(conversation: ConversationContext, http: HTTPTakeover, admission: AdmissionControl) {
+    init(
+        conversation: ConversationContext, http: HTTPTakeover, admission: AdmissionControl,
+        receiveBudget: ReceiveBudget?
+    ) {
         self.conversation = conversation
         self.http = http
         self.admission = admission
+        self.receiveBudget = receiveBudget
     }
 }
 
@@ -68,6 +74,7 @@ package struct FrontListener: Sendable {
             if var bytes = front.confined?.settings.output.socketBytes.map({ CInt(clamping: $0) }) {
                 setsockopt(descriptor, CInt(IPPROTO_TCP), TCP_NOTSENT_LOWAT, &bytes, socklen_t(MemoryLayout<CInt>.size))
             }
+            service.receiveBudget?.limit(listener: descriptor)
             SocketEviction.allow(listener: descriptor)
             let acceptor = Acceptor(descriptor, on: front.eventLoop, poller: poller, fronts: fronts, service: service)
             try pipeline.addHandler(acceptor)

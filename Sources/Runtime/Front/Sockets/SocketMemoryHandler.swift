@@ -2,23 +2,25 @@ import Glibc
 import NIOCore
 
 /// Reports a channel's output to the ``SendGuard``, and passes its socket to ``LingeringSockets`` when the channel
-/// closes. It must be the pipeline's first handler.
+/// closes. It also reports input to the ``ReceiveBuffer``. It must be the pipeline's first handler.
 ///
 /// SwiftNIO tells its handlers only after it has closed the descriptor. So this handler duplicates the descriptor
 /// whenever the channel *may* be about to close, and checks afterwards whether it did.
 final class SocketMemoryHandler: ChannelDuplexHandler {
-    typealias InboundIn = NIOAny
+    typealias InboundIn = ByteBuffer
     typealias OutboundIn = IOData
 
     private let descriptor: CInt
     private let peer: NetworkAddress?
+    private let receiveBuffer: ReceiveBuffer?
     private let loop: FrontLoop
     private var unflushedBytes = 0
     private var hasRead = false
     private var hasDuplicate = false
 
-    init(_ descriptor: CInt, from peer: NetworkAddress?, loop: FrontLoop) {
+    init(_ descriptor: CInt, from peer: NetworkAddress?, receiveBuffer: ReceiveBuffer?, loop: FrontLoop) {
         (self.descriptor, self.peer, self.loop) = (descriptor, peer, loop)
+        self.receiveBuffer = receiveBuffer
     }
 
     func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
@@ -39,6 +41,7 @@ final class SocketMemoryHandler: ChannelDuplexHandler {
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         hasRead = true
+        receiveBuffer?.recordRead(of: Self.unwrapInboundIn(data).readableBytes, from: descriptor)
         context.fireChannelRead(data)
     }
 
