@@ -46,7 +46,7 @@ struct TopicConfirmations {
     private static let laggingTime = Duration.seconds(10)
     /// Peers need not confirm that they have a creation that is older than this. They may no longer know the position
     /// of its origin, because the log forgets old epochs.
-    private static let creationAge = Duration.seconds(86_400)
+    private static let creationAge = Duration.seconds(30 * 86_400)
     /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
 
