@@ -16,7 +16,7 @@ enum RunningWorkers {
 
     /// Kills the largest workers, until the others fit into `room` bytes. Their queries fail.
     ///
-    /// - Parameter room: evaluated only if there are workers.
+    /// - Parameter room: evaluated only if there are workers, and again after the node has released free pages.
     /// - Returns: the memory of the remaining workers in bytes.
     @discardableResult
     static func shrink(toFit room: @autoclosure () -> Int) -> Int {
@@ -25,6 +25,9 @@ enum RunningWorkers {
         var workers: [(id: pid_t, bytes: Int)] = running.map { (id: $0, bytes: ProcessUsage.privateBytes(of: $0)) }
         workers.sort { $0.bytes < $1.bytes }
         var total: Int = workers.reduce(0) { $0 + $1.bytes }
+        guard total > room() else { return total }
+        // Do not kill a query for memory that the node has already freed.
+        ProcessHeap.releaseFreePages()
         let limit = room()
         while total > limit, let largest = workers.popLast() {
             stop(largest.id)
