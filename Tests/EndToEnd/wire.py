@@ -20,7 +20,7 @@ class Wire:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer)
         self.socket.settimeout(LIMIT)
         self.socket.connect((host, int(port)))
-        self._held = b""
+        self._held = bytearray()  # grows in place, because a large message can arrive in thousands of parts
         key = base64.b64encode(os.urandom(16)).decode()
         target = f"{path}?token={token}" if token else path
         offer = f"Sec-WebSocket-Protocol: {subprotocol}\r\n" if subprotocol else ""
@@ -56,7 +56,7 @@ class Wire:
                 self.socket.sendall(masked(0x8A, content))
             elif opcode == 0x81:
                 messages.append(content.decode())
-        self._held = self._held[place:]
+        del self._held[:place]
         return messages
 
     def answer(self, ident):
