@@ -11,8 +11,13 @@ import pytest
 from cluster import BINARY, ROOT
 
 FOLDER = ROOT / ".build/debian"
-# As in Debian's own container images: no sync for each file, and no documentation.
-SMALL = ["force-unsafe-io", "path-exclude=/usr/share/man/*", "path-exclude=/usr/share/locale/*"]
+# As in Debian's own container images: no sync for each file, and no documentation. A hook excludes the folders, because
+# with `--dpkgopt=path-exclude`, mmdebstrap passes each package through a slow filter.
+EXCLUDE = """for name in man locale; do
+  echo "path-exclude=/usr/share/$name/*" >>"$1/etc/dpkg/dpkg.cfg.d/99small"
+  rm -rf "${1:?}/usr/share/$name"/*
+done"""
+SMALL = ["--dpkgopt=force-unsafe-io", f"--extract-hook={EXCLUDE}"]
 # The other packages that Cluster/container/Dockerfile and machines.py install.
 OTHER_PACKAGES = "ca-certificates systemd"
 
@@ -62,7 +67,7 @@ def _make(package, file):
     draft = file.with_suffix(".new.tar")
     fetch = 'APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get install --yes --no-install-recommends --download-only "$PACKAGE"'
     made = subprocess.run(
-        ["mmdebstrap", "--variant=apt", "--mode=root", "--skip=cleanup/apt", *(f"--dpkgopt={each}" for each in SMALL),
+        ["mmdebstrap", "--variant=apt", "--mode=root", "--skip=cleanup/apt", *SMALL,
          f"--customize-hook={fetch} {OTHER_PACKAGES}", "bookworm", draft],
         env={**os.environ, "PACKAGE": str(package)}, capture_output=True, text=True,
     )  # fmt: skip
