@@ -66,7 +66,7 @@ def install():
     shutil.rmtree(SITE, ignore_errors=True)
     SITE.mkdir(parents=True)
     command = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--target", str(SITE),
-               f"autobahntestsuite=={VERSION}"]  # fmt: skip
+               "--no-compile", f"autobahntestsuite=={VERSION}"]  # fmt: skip
     log = FOLDER / "install.log"
     with log.open("wb") as output:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, timeout=INSTALL_LIMIT)
