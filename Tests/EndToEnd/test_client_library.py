@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster import LIMIT, ROOT, eventually
+from cluster import LIMIT, ROOT, Cluster, eventually
 from javascript import Program, needs_node
 from tokens import token
 
@@ -33,6 +33,18 @@ def script(library, topic):
     yield run
     for program in programs:
         program.end()
+
+
+@pytest.fixture
+def uncompressed(monkeypatch):
+    """New nodes do not compress. Node.js needs far more time to inflate an event than the client needs to handle it."""
+    monkeypatch.setenv("ROOST_COMPRESSION", "false")
+
+
+@pytest.fixture
+def fresh_node():
+    with Cluster(1) as cluster:
+        yield cluster[0]
 
 
 def test_failover_to_another_node_and_back_neither_loses_nor_repeats_messages(fresh_three, library, topic):
@@ -74,7 +86,7 @@ def test_the_client_tries_the_next_node_if_the_first_is_unreachable(node, librar
         program.end()
 
 
-def test_all_kinds_of_subscriptions_receive_everything_while_nodes_are_killed(fresh_three, script, topic):
+def test_all_kinds_of_subscriptions_receive_everything_while_nodes_are_killed(uncompressed, fresh_three, script, topic):
     count = 600
     program = script.start(fresh_three.nodes, f"const count = {count};" + """
         let connections = 0;
@@ -198,8 +210,8 @@ def test_the_client_publishes_messages_up_to_the_maximum_depth(node, script):
     assert program.of("codes") == [["settled", "INVALID_MESSAGE"]]
 
 
-def test_resubscribing_while_history_arrives_loses_nothing(node, script):
-    program = script([node], """
+def test_resubscribing_while_history_arrives_loses_nothing(uncompressed, fresh_node, script):
+    program = script([fresh_node], """
         await roost.createTopic(topic);
         await Promise.all(Array.from({ length: 500 }, (_, i) => roost.publish(topic, i)));
         for (let round = 0; round < 20; round += 1) {
