@@ -310,9 +310,9 @@ def test_replaced_functions_return_the_same_results_as_those_of_sqlite(guarded):
         "instr(?, ?)", "replace(?, ?, ?)", "trim(?, ?)", "ltrim(?, ?)", "rtrim(?, ?)", "? LIKE ?", "? LIKE ? ESCAPE '\\'", "? GLOB ?",
         "? LIKE ? ESCAPE '_'",
     ]:  # fmt: skip
-        columns = [expression] * 25
-        for _ in range(20):
-            values = [value() for _ in range(25 * expression.count("?"))]
+        columns = [expression] * 125  # few large queries, because each one starts a process
+        for _ in range(4):
+            values = [value() for _ in range(len(columns) * expression.count("?"))]
             sql = "SELECT " + ", ".join(columns)
             assert ask(guarded, sql, values)[1] == [list(plain.execute(sql, values).fetchone())], (sql, values)
 
