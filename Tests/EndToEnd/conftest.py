@@ -22,12 +22,17 @@ def pytest_configure(config):
 # The slowest test files, slowest first. They start before all others, so that the run does not end with a long wait for
 # a single file.
 LONGEST = [
-    "test_console", "test_chaos", "test_hostile_minute", "test_client_library", "test_slow_consumers", "test_package",
-    "test_balancers", "test_hostile", "test_disk_trouble", "test_drain", "test_repair", "test_client_machine",
-    "test_sql_limits", "test_rolling_restart", "test_client_scenarios", "test_chat_page", "test_containers",
-    "test_membership", "test_schedules", "test_python_client", "test_monitoring", "test_bench_loads", "test_busy_loop",
-    "test_conformance", "test_limits", "test_groups", "test_up", "test_failover", "test_sql_workers",
-    "test_token_expiry", "test_tutorial", "test_strangers", "test_topic_memory",
+    "test_chaos", "test_console", "test_package", "test_client_library", "test_sql_limits", "test_slow_consumers",
+    "test_client_machine", "test_busy_loop", "test_conformance", "test_balancers", "test_memory_shares",
+    "test_costly_subscriptions", "test_repair", "test_schedules", "test_hostile_minute", "test_disk_trouble",
+    "test_hostile", "test_rolling_restart", "test_drain", "test_bench_loads", "test_monitoring", "test_up",
+    "test_eviction_of_requests", "test_client_scenarios", "test_python_client", "test_busy_control_plane",
+    "test_topic_memory", "test_floods", "test_costly_requests", "test_chat_page", "test_membership",
+    "test_graphql_limits", "test_containers", "test_eviction", "test_overtaking", "test_groups", "test_client_package",
+    "test_tutorial", "test_guides", "test_centrifugo", "test_token_expiry", "test_limits", "test_failover",
+    "test_stale_permissions", "test_consumers", "test_sql_workers", "test_command_line", "test_pusher", "test_logins",
+    "test_documentation", "test_malformed_http", "test_presence", "test_discovery", "test_blocked_loop",
+    "test_compression",
 ]  # fmt: skip
 
 
