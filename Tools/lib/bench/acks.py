@@ -133,7 +133,7 @@ def cpu_seconds(pids):
 
 def connect(address):
     host, port = address.rsplit(":", 1)
-    stream = socket.create_connection((host, int(port)), timeout=30)
+    stream = socket.create_connection((host, int(port)), timeout=LIMIT)
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return stream
 
