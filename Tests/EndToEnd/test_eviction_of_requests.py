@@ -116,12 +116,10 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_pages_of_history(
     monkeypatch.setenv("ROOST_LOOPS", "1")
     with Cluster(1, "--limits-memory-bytes", str(1_024 * MEBIBYTE)) as cluster:
         node = cluster[0]
+        create = json.dumps({"id": 1, "method": "create-topic", "attributes": {"topicName": "%s"}})
         with contextlib.closing(Wire(node)) as wire:
             for batch in range(400):
-                for number in range(200):
-                    wire.say("create-topic", topicName=f"{batch}-{number:0240}")
-                wire.say("create-topic", id="last", topicName=f"{batch}")
-                wire.answer("last")
+                wire.write_all(create % name for name in [batch, *(f"{batch}-{number:0240}" for number in range(200))])
         small, large = "/api/v1/topics/0/messages", "/api/v1/topics/1/messages"
         for path, size in ((small, 100), (large, 30_000)):
             assert node.call("POST", path, {"message": "x" * size})[0] < 300

@@ -61,12 +61,7 @@ def test_changing_a_topic_takes_little_memory(node):
         request = json.dumps({"id": 1, "method": method, "attributes": {"topicName": "eve-%d", **attributes}})
         with closing(Wire(node, token=EVE)) as wire:
             for first in range(0, count, BATCH):
-                numbers = range(first, first + BATCH)
-                wire.socket.sendall(b"".join(masked(0x81, (request % number).encode()) for number in numbers))
-                replies = []
-                while len(replies) < BATCH:
-                    replies += [reply for reply in wire.receive() if '"ok":' in reply]
-                assert all('"ok":true' in reply for reply in replies)
+                wire.write_all(request % number for number in range(first, first + BATCH))
 
     ask_for_each_topic("create-topic")
     before = memory(node)

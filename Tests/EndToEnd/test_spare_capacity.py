@@ -41,8 +41,8 @@ def publish(wire, topic, **attributes):
     would depend on the speed of the disk."""
     request = {"method": "publish", "attributes": {"topicName": topic, "message": 1, **attributes}}
     wire.socket.sendall(masked(0x81, json.dumps(request).encode()) * (MESSAGES - 1))
-    wire.say("publish", id="last", ack="stored", **request["attributes"])
-    wire.answer("last")
+    request["attributes"]["ack"] = "stored"
+    wire.write_all([json.dumps({"id": "last", **request})])
 
 
 def test_a_table_frees_the_memory_of_overwritten_rows(counted):

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 from bystanders import memory
 from cluster import Cluster
-from wire import Wire, masked
+from wire import Wire
 
 BATCH = 200
 # This many topics are created before the measurement. They fill the caches of recent records, which have a fixed size.
@@ -24,13 +24,7 @@ def add_topics(wire, numbers, durability):
     for first in numbers[::BATCH]:
         for method, attributes in steps:
             request = json.dumps({"id": 1, "method": method, "attributes": {"topicName": "room-%d", **attributes}})
-            frames = (masked(0x81, (request % number).encode()) for number in range(first, first + BATCH))
-            wire.socket.sendall(b"".join(frames))
-            replies = []
-            while len(replies) < BATCH:
-                replies += wire.receive()
-            # On a busy machine an ack can time out. The node still stores the message.
-            assert [reply for reply in replies if '"ok":true' not in reply and "outcome is unknown" not in reply] == []
+            wire.write_all(request % number for number in range(first, first + BATCH))
 
 
 @pytest.mark.parametrize("durability", BYTES_EACH)

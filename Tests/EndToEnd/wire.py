@@ -69,6 +69,18 @@ class Wire:
                     assert frame["ok"], frame
                     return frame["data"]
 
+    def write_all(self, requests):
+        """Sends requests that have an id, given as JSON texts, and checks that the node accepts all of them.
+
+        On a busy machine an ack can time out. This is no failure, because the node still stores the change."""
+        frames = [masked(0x81, request.encode()) for request in requests]
+        self.socket.sendall(b"".join(frames))
+        replies = []
+        while len(replies) < len(frames):
+            replies += [reply for reply in self.receive() if '"ok":' in reply]
+        refusals = [reply for reply in replies if '"ok":true' not in reply and "outcome is unknown" not in reply]
+        assert not refusals, refusals[0]
+
     def close(self):
         self.socket.close()
 
