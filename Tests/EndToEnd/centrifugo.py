@@ -7,10 +7,12 @@ import json
 
 import cent
 import centrifuge
+from centrifuge.protocol.client_pb2 import Command
 from websockets.exceptions import ConnectionClosed
 
 from cluster import LIMIT
 from live import connect
+from mqtt import sized
 from tokens import token
 
 SECRET, API_KEY = "secret", "the-key"
@@ -148,5 +150,46 @@ def hostile_commands(inputs, chance):
     yield {"id": 1, "connect": {"token": inputs.token(), "subs": {inputs.topic(): body()} if inputs.flag() else {}}}
     methods = ["subscribe", "unsubscribe", "publish", "presence", "presence_stats", "history", "rpc", "sub_refresh"]
     for index in range(chance.choice([3, 10, 50])):
-        yield {"id": index + 2, chance.choice(methods): body()}
+        yield {"id": index + 2, inputs.one(*methods, "send"): body()}
     yield {"id": number(), "refresh": {"token": inputs.token()}}
+
+
+def as_protobuf(command, chance):
+    """Encodes a hostile command without the values that do not fit the schema. Sometimes damages one byte."""
+
+    def fill(message, values):
+        for name, value in values.items():
+            with contextlib.suppress(AttributeError, TypeError, ValueError):
+                if name == "data":
+                    message.data = json.dumps(value).encode()
+                elif isinstance(value, dict):
+                    fill(getattr(message, name), value)
+                else:
+                    setattr(message, name, value)
+        return message
+
+    data = bytearray(sized(fill(Command(), command).SerializeToString()))
+    if chance.random() < 0.05:
+        data[chance.randrange(min(40, len(data)))] = chance.randrange(256)
+    return bytes(data)
+
+
+def hostile_call(inputs):
+    """A method of the server API and its body, for hostile.py."""
+    method = inputs.one(
+        "publish", "broadcast", "subscribe", "unsubscribe", "disconnect", "refresh", "presence", "presence_stats",
+        "history", "history_remove", "channels", "info",
+    )  # fmt: skip
+    position = {"offset": inputs.number(), "epoch": inputs.text()}
+    optional = {
+        "since": position, "recover_since": position, "limit": inputs.number(), "reverse": True, "skip_history": True,
+        "version": inputs.number(), "expire_at": inputs.number(), "idempotency_key": inputs.text(),
+        "tags": {inputs.text(): inputs.text()}, "pattern": inputs.one("*a" * 100, inputs.text),
+        "disconnect": {"code": inputs.one(4_000, inputs.number), "reason": inputs.text()},
+    }  # fmt: skip
+    body = {
+        "channel": inputs.topic(), "channels": inputs.many(inputs.topic, 0, 2, 100), "data": inputs.value(),
+        "user": inputs.one("eve", "mallory", inputs.text),
+        **{name: value for name, value in optional.items() if inputs.often(0.3)},
+    }  # fmt: skip
+    return (method, body) if inputs.often(0.9) else ("batch", {"commands": [{method: body}] * inputs.one(0, 1, 20)})

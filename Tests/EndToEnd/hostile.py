@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 
-from centrifugo import hostile_commands
+from centrifugo import as_protobuf, hostile_call, hostile_commands
 from cluster import Node
 from crowd import address, reset, upgrade
 from hostile_inputs import STREAMS, TABLE, Inputs, Known, quoted, written
@@ -23,14 +23,15 @@ from wire import masked
 # DialectTable.
 ENDPOINTS = {
     "/live": ("live", 10), "/api/v1/stream": ("rusty", 5), "/ws": ("sqlatte", 5), "/graphql/ws": ("graphql_message", 5),
-    "/app/app-key?protocol=7&": ("pusher", 4),
+    "/app/app-key": ("pusher", 4),
     "/ws/chat": ("chat", 1), "/ws/chat/": ("chat", 3), "/ws/streams": ("chat", 1), "/ws/streams/": ("chat", 1),
     "/mqtt": ("mqtt", 4),
     "/api/v1/metrics/stream": ("rusty", 1), "/api/v1/documents/collections/*/watch": ("rusty", 2),
     "/environment/*/proxy/api/ws/v2/sql/execute": ("lenses", 2),
     "/api/v1/environments/*/proxy/api/ws/v2/sql/execute": ("lenses", 2),
     "/connection/websocket": ("centrifugo", 5), "/connection/uni_sse": ("centrifugo", 1),
-    "/events": ("stream", 3), "HTTP": ("request", 8),
+    "/events": ("stream", 3), "HTTP": ("request", 8), "/graphql": ("graphql_http", 3),
+    "/apps/*": ("pusher_api", 2), "/api/*": ("centrifugo_api", 2),
 }  # fmt: skip
 CLIENTS = 8
 # How many old connections each client keeps open while it opens new ones. It no longer reads from the old ones.
@@ -47,6 +48,7 @@ class Client(threading.Thread):
         self.inputs = Inputs(known, self.chance, secret)
         self.kept = []
         self.said = 0
+        self.has_finished = False
 
     def run(self):
         while time.monotonic() < self.until:
@@ -60,6 +62,7 @@ class Client(threading.Thread):
                 self._leave(wire)
             except OSError:
                 pass  # The node may refuse, close or ignore a connection.
+        self.has_finished = True
 
     def _in_time(self, items):
         """Stops a series of inputs when the time is over. On a busy machine, a whole series can take a minute."""
@@ -76,13 +79,16 @@ class Client(threading.Thread):
         return f"?token={quoted(self.inputs.token())}" if self.inputs.secret and self.inputs.often(0.95) else ""
 
     def _talk(self, wire, endpoint, maker):
-        path = endpoint.replace("*", quoted(self.inputs.topic() or "x")) + self._token()
+        query = "&".join(filter(None, [self._token().removeprefix("?"), self.inputs.url_parameters(endpoint)]))
+        path = endpoint.replace("*", quoted(self.inputs.topic() or "x")) + (f"?{query}" if query else "")
         protocol = ["Sec-WebSocket-Protocol: graphql-transport-ws"] if maker == "graphql_message" else []
         self._note(endpoint, path)
         wire.sendall(upgrade(self.node, path, *protocol))
         self.inputs.greeting = wire.recv(65_536)
         if b" 101 " not in self.inputs.greeting:
             return
+        if maker == "pusher" and b"pusher:" not in self.inputs.greeting:
+            self.inputs.greeting += wire.recv(65_536)  # Signatures need the socket id from the first frame.
         if protocol:
             wire.sendall(masked(0x81, b'{"type":"connection_init"}'))
         frames = []
@@ -103,7 +109,8 @@ class Client(threading.Thread):
     def _mqtt(self, wire, endpoint, _):
         is_framed = self.inputs.often(0.7)
         if is_framed:
-            wire.sendall(upgrade(self.node, endpoint + self._token()))
+            wire.sendall(upgrade(self.node, endpoint + self._token(), "Sec-WebSocket-Protocol: mqtt"))
+            wire.recv(65_536)
         for packet in self._in_time(hostile_packets(self.inputs, self.chance)):
             self._note(endpoint, packet)
             wire.sendall(masked(0x82, packet) if is_framed else packet)
@@ -118,8 +125,26 @@ class Client(threading.Thread):
         return masked(0x81, data)
 
     def _request(self, wire, endpoint, _):
+        self._send_requests(wire, endpoint, self.inputs.request)
+
+    def _graphql_http(self, wire, endpoint, _):
+        self._send_requests(wire, endpoint, self.inputs.graphql_request)
+
+    def _pusher_api(self, wire, endpoint, _):
+        self._send_requests(wire, endpoint, self.inputs.pusher_request)
+
+    def _centrifugo_api(self, wire, endpoint, _):
+        def request():
+            method, body = hostile_call(self.inputs)
+            return "POST", f"/api/{method}", {"X-API-Key": self.inputs.known.admin or "x"}, written(body).encode()
+
+        self._send_requests(wire, endpoint, request)
+
+    def _send_requests(self, wire, endpoint, make):
         for _ in self._in_time(range(self.chance.choice([1, 5, 20]))):
-            method, target, headers, body = self.inputs.request()
+            method, target, headers, body = make()
+            if body and self.inputs.often(0.95):
+                headers["Content-Type"] = "application/json"
             if self.inputs.secret and self.inputs.often(0.95):
                 headers["Authorization"] = f"Bearer {quoted(self.inputs.token())}"
             fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
@@ -145,11 +170,13 @@ class Client(threading.Thread):
             self._note(endpoint, target)
             wire.sendall(f"GET {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
             return self._drain(wire, 0.2)
-        wire.sendall(upgrade(self.node, endpoint + ("?format=protobuf" if self.inputs.often(0.1) else "")))
+        is_binary = self.inputs.often(0.3)
+        wire.sendall(upgrade(self.node, endpoint + ("?format=protobuf" if is_binary else "")))
         wire.recv(65_536)
-        for text in map(written, self._in_time(commands)):
-            self._note(endpoint, text)
-            wire.sendall(self._framed(text.encode("utf-8", "replace")))
+        for command in self._in_time(commands):
+            data = as_protobuf(command, self.chance) if is_binary else written(command).encode("utf-8", "replace")
+            self._note(endpoint, data)
+            wire.sendall(masked(0x82, data) if is_binary else self._framed(data))
         self._drain(wire, 0.2)
 
     def _drain(self, wire, timeout):
@@ -204,6 +231,7 @@ def main():
             client.start()
         for client in clients:
             client.join()
+        assert all(client.has_finished for client in clients), "a hostile client has crashed"
         # The remaining connections stay open until the node stops.
         print(json.dumps({"said": sum(client.said for client in clients)}), flush=True)
         sys.stdin.close()

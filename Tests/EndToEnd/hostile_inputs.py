@@ -4,6 +4,7 @@ All values depend on a seed. The node itself says what can be called: error mess
 schema, and REST an OpenAPI description. New methods are therefore tested automatically. The SQL functions are those of
 SQLite."""
 
+import hashlib
 import hmac
 import json
 import re
@@ -103,6 +104,7 @@ class Known:
     """The methods, types and schemas that a node supports."""
 
     def __init__(self, node, admin=None):
+        self.admin = admin
         self.methods = self._words(node, "/live", {"method": "?"}, admin)
         self.rusty_types = self._words(node, "/api/v1/stream", {"type": "?"}, admin)
         self.sqlatte_types = self._words(node, "/ws", {"type": "?"}, admin)
@@ -299,6 +301,16 @@ class Inputs:
 
     # MARK: the endpoints for WebSockets
 
+    def url_parameters(self, endpoint):
+        """The query string of a WebSocket endpoint, without the token."""
+        if endpoint.startswith("/app/"):
+            return f"protocol={7 if self.often(0.9) else self.number()}"
+        if endpoint == "/live" and self.flag():
+            return f"encoding={self.one('plain', 'base64', 'compact', 'x')}&{self.stream()}"
+        if endpoint.endswith("/watch") and self.flag():
+            return f"resume_token={quoted(self.one(self.text, lambda: written(self.cursor())))}"[:15_000]
+        return ""
+
     def live(self):
         method = self.chance.choice(self.known.methods)
         if method == "batch":
@@ -338,7 +350,7 @@ class Inputs:
         socket_id = b"".join(re.findall(rb"socket_id\D+([\d.]+)", self.greeting)).decode()
         kind = self.chance.choice(["", "private-", "presence-", "cache-", "presence-cache-", "#server-to-user-"])
         name = self.chance.choice("ab") if self.often(0.9) else str(self.text())
-        event = self.chance.choice(["pusher:subscribe"] * 4 + ["pusher:unsubscribe", "pusher:signin", "client-x"])
+        event = self.one(*["pusher:subscribe"] * 4, "pusher:unsubscribe", "pusher:signin", "pusher:ping", "client-x")
         user = written({"id": "a", "user_id": self.number(), "user_info": self.value(), "watchlist": [name, "b"]})
         signed = f"{socket_id}:{':user:' if event == 'pusher:signin' else kind + name}:{user}"
         signature = hmac.new(b"app-secret", signed.encode("utf-8", "replace"), "sha256").hexdigest()
@@ -420,6 +432,38 @@ class Inputs:
             body = written(self.by_schema(content["schema"])).encode()
         return method.upper(), f"{path}?{'&'.join(query)}"[:15_000], headers, body
 
+    def graphql_request(self):
+        """Like `request`, for GraphQL over HTTP."""
+        operation = self.graphql()
+        if self.often(0.8):
+            return "POST", "/graphql", {}, written(operation).encode()
+        query = f"query={quoted(operation['query'])}&variables={quoted(written(operation['variables']))}"
+        return "GET", f"/graphql?{query}"[:15_000], {}, b""
+
+    def pusher_request(self):
+        """Like `request`, for Pusher's HTTP API. The signature is valid."""
+
+        def channel():
+            return self.one("", "private-", "presence-", "cache-") + self.one("a", "a", "b", self.text)[:300]
+
+        def event():
+            target = {"channel": channel()} if self.often(0.7) else {"channels": self.many(channel, 0, 2, 100, 101)}
+            extra = self.one({}, {}, {"info": info}, {"socket_id": f"{self.number()}.{self.number()}"})
+            return {"name": self.text(), "data": self.one(self.text, self.value), **target, **extra}
+
+        info = self.one("user_count", "subscription_count", "cache", "cache," * 100)
+        route, content = self.one(
+            lambda: ("events", event()), lambda: ("batch_events", {"batch": self.many(event, 0, 1, 10, 11)}),
+            (f"users/{quoted(channel())}/terminate_connections", {}), ("channels", None),
+            (f"channels/{quoted(channel())}", None), (f"channels/{quoted(channel())}/users", None),
+        )  # fmt: skip
+        method, body = ("GET", b"") if content is None else ("POST", written(content).encode())
+        query = f"auth_key=app-key&auth_timestamp={int(time.time()) if self.often(0.9) else self.number()}"
+        query += f"&auth_version=1.0&body_md5={hashlib.md5(body).hexdigest()}"
+        query += self.one("", "&filter_by_prefix=presence-") + self.one("", f"&info={info}")
+        signature = hmac.new(b"app-secret", f"{method}\n/apps/1/{route}\n{query}".encode(), "sha256").hexdigest()
+        return method, f"/apps/1/{route}?{query}&auth_signature={signature}", {}, body
+
     def by_schema(self, schema, name=""):
         """A value that matches a schema of the OpenAPI description, or nearly does."""
         if "$ref" in schema:
@@ -434,7 +478,7 @@ class Inputs:
         return self.chance.choice(schema["enum"]) if "enum" in schema else self.attributes.get(name, self.value)()
 
     def stream(self):
-        """The query string for `/events`."""
+        """The query string for `/events` and `/live`."""
         topics, since = self.topics(), self.since()
         topics = topics if isinstance(topics, str) else ",".join(topics[:300])
         pairs = {"topics": topics, "since": since if isinstance(since, str) else written(since)}

@@ -9,6 +9,7 @@ from cluster import LIMIT
 from crowd import address
 
 PUBACK, PUBREC, PUBREL, PUBCOMP, DISCONNECT = 0x40, 0x50, 0x62, 0x70, 0xE0
+PINGREQ, AUTH = 0xC0, 0xF0
 
 
 def sized(body):
@@ -210,15 +211,19 @@ def hostile_packets(inputs, chance):
     encode = Packets(chance.choice([3, 4, 5, 5]))
     will = Will(topic(), delay=chance.choice([0, 1, 2**32 - 1]), retain=True) if inputs.often(0.3) else None
     limits = properties(extreme(0x11), b"\x21\0\1", b"\x22\xff\xff", seconds(0x27, 40))
-    packets = [encode.connect(chance.choice("abc"), inputs.often(0.5), chance.choice([0, 1, 65_535]), limits, will)]
+    login = ("eve", inputs.token().encode("utf-8", "replace")[:65_535]) if inputs.secret and inputs.often(0.8) else ()
+    packets = [encode.connect(chance.choice("abc"), inputs.flag(), chance.choice([0, 1, 65_535]), limits, will, *login)]
     makers = [
         publish,
         publish,
         lambda: encode.subscribe(filter(), chance.randrange(3), properties(b"\x0b\xff\xff\xff\x7f")),
+        lambda: packet(PINGREQ),
         lambda: encode.unsubscribe(filter()),
         lambda: acknowledgement(chance.choice([PUBACK, PUBREC, PUBREL, PUBCOMP]), chance.choice([1, 2, 65_535])),
     ]
     packets += [chance.choice(makers)() for _ in range(chance.choice([1, 10, 50]))]
+    if inputs.often(0.3):
+        packets.append(packet(chance.choice([DISCONNECT, AUTH]), inputs.one(b"", b"\x04" + sized(extreme(0x11)))))
     if inputs.often(0.5):
         index = chance.randrange(len(packets))
         place = chance.randrange(min(40, len(packets[index])))

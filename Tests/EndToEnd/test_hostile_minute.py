@@ -23,6 +23,8 @@ SECONDS = float(os.environ.get("HOSTILE_SECONDS") or 60)
 REPLY_SECONDS = float(os.environ.get("HOSTILE_REPLY_SECONDS") or LIMIT)
 # How much the node's memory may grow, including topics, caches and SQLite.
 GROWTH = 1_024 * MEBIBYTE
+# Only a node without tokens has this app by default.
+PUSHER_APP = "pusher:\n  1: {key: app-key, secret: app-secret, client-events: true}\n"
 
 
 def said_before(journal, moment):
@@ -37,7 +39,7 @@ def test_hostile_clients_neither_stop_a_node_nor_delay_others(tmp_path, is_guard
     admin = token("root", roles=["admin"]) if is_guarded else None
     journal = Path(tmp_path) / "journal"
     print(f"HOSTILE_SEED={SEED}")
-    with Cluster(1, *(auth_flags(tmp_path) if is_guarded else []), token=admin) as cluster:
+    with Cluster(1, *(auth_flags(tmp_path, PUSHER_APP) if is_guarded else []), token=admin) as cluster:
         node = cluster[0]
         wanted = {
             "front": node.front, "admin": admin, "secret": SECRET if is_guarded else None, "seed": SEED,
