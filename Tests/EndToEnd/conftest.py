@@ -130,3 +130,11 @@ def pytest_runtest_logreport(report):
     if report.failed and "PYTEST_XDIST_WORKER" not in os.environ:
         reason = getattr(getattr(report.longrepr, "reprcrash", None), "message", "").partition("\n")[0]
         print(f"\nfailed: {report.nodeid} ({report.when}): {reason[:200]}", flush=True)
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Prints what tests have recorded with `record_property("summary", …)`. Unlike the output of `print`, this also
+    appears for tests that pass, and for tests that run in a worker process."""
+    for report in terminalreporter.getreports("passed") + terminalreporter.getreports("failed"):
+        if lines := [value for name, value in getattr(report, "user_properties", []) if name == "summary"]:
+            terminalreporter.write_line("\n  ".join([report.nodeid, *lines]))

@@ -14,15 +14,21 @@ from pathlib import Path
 
 import pytest
 
-from bystanders import MEBIBYTE, Bystanders
+from bystanders import MEBIBYTE, Bystanders, memory
 from cluster import LIMIT, Cluster
+from loop_probes import probed_loops
 from tokens import SECRET, auth_flags, token
 
 SEED = os.environ.get("HOSTILE_SEED") or str(random.SystemRandom().randrange(1 << 32))
 SECONDS = float(os.environ.get("HOSTILE_SECONDS") or 60)
 REPLY_SECONDS = float(os.environ.get("HOSTILE_REPLY_SECONDS") or LIMIT)
-# How much the node's memory may grow, including topics, caches and SQLite.
-GROWTH = 1_024 * MEBIBYTE
+# How much CPU time an event loop may use before it answers a client. This also holds on a busy machine.
+HANG_SECONDS = 1
+# The number of loops is fixed, because each loop has its own queues and caches.
+LOOPS = 2
+# How much the node's memory may grow at its peak. The history of memory topics and the loops' recent messages may take
+# 128 MiB. The rest is for unread output and requests. A run of 10,000 inputs takes about 30 MiB in all.
+GROWTH = 256 * MEBIBYTE
 # Only a node without tokens has this app by default.
 PUSHER_APP = "pusher:\n  1: {key: app-key, secret: app-secret, client-events: true}\n"
 
@@ -35,10 +41,13 @@ def said_before(journal, moment):
 
 
 @pytest.mark.parametrize(("is_guarded", "share"), [(True, 0.7), (False, 0.3)], ids=["with-tokens", "open"])
-def test_hostile_clients_neither_stop_a_node_nor_delay_others(tmp_path, is_guarded, share):
+def test_hostile_clients_neither_stop_a_node_nor_delay_others(
+    tmp_path, monkeypatch, record_property, is_guarded, share
+):
+    monkeypatch.setenv("ROOST_LOOPS", str(LOOPS))
     admin = token("root", roles=["admin"]) if is_guarded else None
     journal = Path(tmp_path) / "journal"
-    print(f"HOSTILE_SEED={SEED}")
+    record_property("summary", f"HOSTILE_SEED={SEED}")
     with Cluster(1, *(auth_flags(tmp_path, PUSHER_APP) if is_guarded else []), token=admin) as cluster:
         node = cluster[0]
         wanted = {
@@ -52,20 +61,29 @@ def test_hostile_clients_neither_stop_a_node_nor_delay_others(tmp_path, is_guard
             text=True,
         )
         bystanders = Bystanders(node, GROWTH)
+        before, hang_at = memory(node, "VmRSS"), None
         try:
-            with bystanders:
+            with probed_loops(node, LOOPS) as delays, bystanders:
                 hostile.stdin.write(json.dumps(wanted))
                 hostile.stdin.close()
                 done = hostile.stdout.readline()
                 assert done, "the hostile clients did not finish"
-                print(
-                    f"{json.loads(done)['said']} inputs; the slowest response to others took {bystanders.slowest:.2f} s"
-                )
+            (hang, moment), grown = max(delays), memory(node, "VmHWM") - before
+            record_property(
+                "summary",
+                f"{json.loads(done)['said']} inputs; slowest response: {bystanders.slowest:.2f} s; "
+                f"longest hang: {hang:.2f} s of CPU time; peak growth: {grown // MEBIBYTE} MiB",
+            )
+            if hang > HANG_SECONDS:
+                hang_at = moment
+                pytest.fail(f"an event loop worked for {hang:.2f} s without answering a client")
+            assert grown < GROWTH, f"the node grew by {grown // MEBIBYTE} MiB"
             assert bystanders.slowest <= REPLY_SECONDS, "a well-behaved client waited too long"
             # The hostile clients still have open connections and requests in flight.
             assert node.stop() == 0, node.tail()
         except BaseException:
-            print(f"Inputs before the slowest response or the end:\n{said_before(journal, bystanders.slowest_at)}")
+            inputs = said_before(journal, hang_at or bystanders.slowest_at)
+            print(f"Inputs before the slowest response or the end:\n{inputs}")
             print(node.tail())
             raise
         finally:
