@@ -18,6 +18,7 @@ import pytest
 from cluster import BINARY, LIMIT, Cluster, eventually
 from test_schedules import Dashboard, add
 from test_sql import ask, lenses, publish
+from tokens import auth_flags, token
 
 ENDLESS = "WITH RECURSIVE c AS (SELECT 1 UNION ALL SELECT 1 FROM c) SELECT count(*) FROM c"
 
@@ -34,6 +35,14 @@ def children(node):
     """The ids of the node's child processes, including those that have ended but were not reaped."""
     parent = str(node.process.pid)
     return {int(name) for name in os.listdir("/proc") if name.isdigit() and status_of(name).get("PPid") == parent}
+
+
+def has_worked(pid):
+    """Whether a process has used more CPU time than a short query needs."""
+    try:
+        return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) > 0.3e9
+    except OSError:
+        return False
 
 
 def worker_of(node, besides=()):
@@ -85,6 +94,26 @@ def test_the_metrics_do_not_show_that_a_scheduled_query_is_running():
         assert node.call("POST", "/api/v1/schedules", schedule)[0] == 201
         eventually("the query has a worker", lambda: children(node))
         assert node.metric("roost_queries") == 0
+
+
+def test_endless_scheduled_queries_block_neither_other_users_nor_a_stop_after_a_restart(tmp_path):
+    # SQLite cannot interrupt `instr`. The values in the first query are too long; those in the second are allowed.
+    too_long = "SELECT instr(zeroblob(8000000), zeroblob(4000000)||x'01')"
+    endless = ENDLESS.replace("count(*)", "max(instr(zeroblob(2000000), zeroblob(1000000)||x'01'))")
+    # No query reaches its time limit during the test.
+    flags = [*auth_flags(tmp_path), "--limits-query-seconds", str(3 * LIMIT)]
+    with Cluster(1, *flags, token=token("alice", roles=["user"])) as cluster:
+        node = cluster[0]
+        for sql in [too_long, endless] * 2:
+            schedule = {"name": "endless", "interval": 1_000, "query": {"sql": sql}}
+            assert node.call("POST", "/api/v1/schedules", schedule, token("mallory", roles=["user"]))[0] == 201
+        node.kill()
+        for _ in range(2):
+            node.start()
+            workers = eventually("an endless query runs", lambda: [pid for pid in children(node) if has_worked(pid)])
+            assert ask(node, "SELECT 1")[1] == [[1]]
+            assert node.stop() == 0
+            eventually("its worker has ended", lambda: all("VmRSS" not in status_of(pid) for pid in workers))
 
 
 def test_a_node_has_workers_only_while_it_runs_queries():
