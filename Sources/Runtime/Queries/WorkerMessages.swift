@@ -264,6 +264,9 @@ extension ResultShape {
 }
 
 extension WorkerReport {
+    /// An error is cut after this many code points, because SQLite can quote megabytes of a computed value.
+    private static let sentenceLimit = 1_024
+
     fileprivate func encode(into writer: inout ByteWriter) {
         writer.list(rows) { writer, row in
             for value in row.values { writer.value(value) }
@@ -287,7 +290,7 @@ extension WorkerReport {
             writer.integer(bytes)
         case .failed(let sentence):
             writer.u8(3)
-            writer.string(sentence)
+            writer.string(sentence.excerpt(Self.sentenceLimit))
         }
     }
 
@@ -313,7 +316,7 @@ extension WorkerReport {
             case 0: .running
             case 1: .passEnded
             case 2: .readLimit(try reader.integer())
-            case 3: .failed(try reader.string())
+            case 3: .failed(try reader.string().excerpt(sentenceLimit))
             default: throw FormatError.invalid("state")
             }
         return WorkerReport(rows: rows, readings: readings, state: state)

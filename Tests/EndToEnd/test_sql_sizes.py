@@ -1,0 +1,14 @@
+"""Tests small SQL requests that ask for much larger answers, or for much more memory."""
+
+from test_rustydb import Client
+from test_sql import ask
+
+
+def repeated(value, count):
+    """An SQL expression that repeats a value an even number of times."""
+    return f"replace(hex(zeroblob({count // 2})), '0', {value})"
+
+
+def test_an_error_quotes_only_the_start_of_a_long_value(node):
+    _, code, message = ask(node, f"SELECT json_extract('[]', {repeated('char(1)', 10_000)})")
+    assert (code, len(message)) == ("QUERY_ERROR", 1_024)
