@@ -327,6 +327,22 @@ struct RustyDBTranscriptTests {
         }
     }
 
+    @Test("counts column names toward the size of a batch")
+    func namesInBatch() {
+        let bench = bench()
+        let queries: String = [String](repeating: #"{"sql":"SELECT 1"}"#, count: 20).joined(separator: ",")
+        _ = bench.send(#"{"type":"batch","payload":{"queries":[\#(queries)]},"id":"b"}"#)
+        let column = QueryColumn(name: String(repeating: "x", count: 1_000_000))
+        let empty = QueryChunk(number: 0, columns: [column], rows: [], figures: QueryFigures(), end: .complete)
+        var bytes = 0
+        for request in bench.requests.suffix(20).map(\.request.reference) {
+            for case .send(let text) in bench.conversation.steps(for: .rows(empty), to: request) { bytes += text.count }
+        }
+        let megabytes: Int = bytes / 1_000_000
+        #expect(megabytes == 16)
+        #expect(bench.conversation.heldBytes == 0)
+    }
+
     @Test("refuses an id that is in use, and subscriptions above the limit")
     func bounds() {
         let bench = bench()

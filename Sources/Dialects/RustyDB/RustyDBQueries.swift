@@ -8,8 +8,7 @@ struct RustyDBQueries {
     static let batchLimit = 100
     /// The maximum number of running queries per conversation.
     static let limit = 100
-    /// The maximum total size of the rows that a conversation buffers for its queries: 16 MiB. Streaming queries do not
-    /// buffer rows.
+    /// The maximum total size of the results that a conversation buffers: 16 MiB. Streaming queries buffer nothing.
     static let byteLimit = 16 << 20
 
     private var queries: [UInt32: Pending] = [:]
@@ -117,9 +116,7 @@ struct RustyDBQueries {
             return .payloads([(payload, false)], id: id)
         }
         guard bufferedBytes + rows.bytes.count <= Self.byteLimit else {
-            let message =
-                "the result is larger than \(Self.byteLimit >> 20) MiB; set \"streaming\": true"
-            return end(number, Self.failure(.queryWrong(message)), isError: true)
+            return end(number, Self.tooLarge, isError: true)
         }
         bufferedBytes += queries[number]?.rows.append(rows) ?? 0
         guard chunk.end != nil, let all = queries[number]?.rows else { return .wait }
@@ -135,9 +132,11 @@ struct RustyDBQueries {
         guard let query = queries.removeValue(forKey: number) else { return .wait }
         bufferedBytes -= query.rows.bytes.count
         guard let (batch, index) = query.batch else { return .payloads([(payload, isError)], id: query.id) }
-        batches[batch]?.results[index] = payload
-        batches[batch]?.bytes += payload.count
-        bufferedBytes += payload.count
+        // Column names and errors count too, so even a payload without rows may not fit.
+        let kept = bufferedBytes + payload.count <= Self.byteLimit ? payload : Self.tooLarge
+        batches[batch]?.results[index] = kept
+        batches[batch]?.bytes += kept.count
+        bufferedBytes += kept.count
         guard let done = batches[batch], !done.results.contains(where: { $0 == nil }) else { return .wait }
         batches[batch] = nil
         bufferedBytes -= done.bytes
@@ -163,6 +162,11 @@ struct RustyDBQueries {
         writer.bool(hasMore)
         writer.endObject()
         return writer.bytes
+    }
+
+    /// The payload that replaces a result if it exceeds ``byteLimit``.
+    private static var tooLarge: [UInt8] {
+        failure(.queryWrong("the result is larger than \(byteLimit >> 20) MiB; set \"streaming\": true"))
     }
 
     private static func failure(_ refusal: Refusal) -> [UInt8] {
