@@ -229,6 +229,25 @@ struct QueryingTests {
         #expect(bench.queryCalls == ["cancel 0", "cancel 1"])
     }
 
+    @Test("tells values apart by their kind and by every byte", arguments: [0, 7, 8, 21])
+    func distinctValues(length: Int) {
+        func makeValues() -> [QueryValue] {
+            (0...length).flatMap { (changed: Int) -> [QueryValue] in
+                var bytes = [UInt8](repeating: 0x31, count: length)
+                if changed < length { bytes[changed] = 0x32 }
+                return [.text(String(decoding: bytes, as: UTF8.self)), .json(bytes), .blob(bytes)]
+            }
+        }
+        for (index, left) in makeValues().enumerated() {
+            for (other, right) in makeValues().enumerated() {
+                let (isSame, isEqual) = (index == other, left == right)
+                let hasSameHash = left.hashValue == right.hashValue
+                #expect(isEqual == isSame)
+                #expect(hasSameHash == isSame)
+            }
+        }
+    }
+
     @Test("counts empty values towards the size of a chunk")
     func emptyValues() {
         let values: [QueryValue] = [.null, .text(""), .blob([]), .text("0123456789")]

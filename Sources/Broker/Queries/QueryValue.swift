@@ -19,20 +19,33 @@ package enum QueryValue: Sendable, Hashable {
         case (.bool(let left), .bool(let right)): left == right
         case (.integer(let left), .integer(let right)): left == right
         case (.real(let left), .real(let right)): left == right
-        case (.text(let left), .text(let right)): left.utf8.elementsEqual(right.utf8)
-        case (.json(let left), .json(let right)), (.blob(let left), .blob(let right)): left == right
+        case (.text(let left), .text(let right)): left.hasSameBytes(as: right)
+        case (.json(let left), .json(let right)), (.blob(let left), .blob(let right)):
+            left.count == right.count
+                && left.withUnsafeBytes { first in right.withUnsafeBytes { ByteReader.areEqual(first, $0) } }
         default: false
         }
     }
 
     package func hash(into hasher: inout Hasher) {
+        // The kind and the length keep a query from building many different rows with the same hash.
+        func combine(kind: UInt8, _ bytes: UnsafeRawBufferPointer) {
+            hasher.combine(kind)
+            hasher.combine(bytes.count)
+            hasher.combine(bytes: bytes)
+        }
         switch self {
-        case .null: hasher.combine(UInt8.max)
-        case .bool(let value): hasher.combine(value)
-        case .integer(let value): hasher.combine(value)
-        case .real(let value): hasher.combine(value)
-        case .text(let text): hasher.combine(Array(text.utf8))
-        case .json(let bytes), .blob(let bytes): hasher.combine(bytes)
+        case .null: hasher.combine(UInt8(0))
+        case .bool(let value): hasher.combine(UInt8(value ? 1 : 2))
+        case .integer(let value):
+            hasher.combine(UInt8(3))
+            hasher.combine(value)
+        case .real(let value):
+            hasher.combine(UInt8(4))
+            hasher.combine(value)
+        case .text(var text): text.withUTF8 { combine(kind: 5, UnsafeRawBufferPointer($0)) }
+        case .json(let bytes): bytes.withUnsafeBytes { combine(kind: 6, $0) }
+        case .blob(let bytes): bytes.withUnsafeBytes { combine(kind: 7, $0) }
         }
     }
 

@@ -109,7 +109,7 @@ package struct ByteReader {
     }
 
     /// Compares two buffers of the same size, eight bytes at a time.
-    private static func areEqual(_ left: UnsafeRawBufferPointer, _ right: UnsafeRawBufferPointer) -> Bool {
+    package static func areEqual(_ left: UnsafeRawBufferPointer, _ right: UnsafeRawBufferPointer) -> Bool {
         guard left.count >= 8 else { return left.elementsEqual(right) }
         func isSameWord(at offset: Int) -> Bool {
             left.loadUnaligned(fromByteOffset: offset, as: UInt64.self)

@@ -24,7 +24,9 @@ extension String {
     package func hasSameBytes(as other: String) -> Bool {
         guard utf8.count == other.utf8.count else { return false }
         var (first, second) = (self, other)
-        return first.withUTF8 { first in second.withUTF8 { first.elementsEqual($0) } }
+        return first.withUTF8 { first in
+            second.withUTF8 { ByteReader.areEqual(UnsafeRawBufferPointer(first), UnsafeRawBufferPointer($0)) }
+        }
     }
 
     /// Whether the UTF-8 bytes of this text sort before those of `other`.
