@@ -248,6 +248,13 @@ struct QueryingTests {
         }
     }
 
+    @Test("counts the memory of short parameters")
+    func shortParameters() {
+        let value = QueryValue.json(Array("[]".utf8))
+        #expect(QueryParameters.positional([value]).size >= 72)
+        #expect(QueryParameters.named([(name: "a", value: value)]).size >= 88)
+    }
+
     @Test("counts empty values towards the size of a chunk")
     func emptyValues() {
         let values: [QueryValue] = [.null, .text(""), .blob([]), .text("0123456789")]

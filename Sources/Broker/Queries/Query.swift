@@ -78,8 +78,15 @@ package enum QueryParameters: Sendable, Equatable {
     /// Values by parameter name. The names are given without the prefix `:`, `@` or `$`.
     case named([(name: String, value: QueryValue)])
 
+    /// The maximum number of parameters. A query with more is refused.
+    package static let limit = 1_000
+
     /// Reads the values from a JSON array or object. Nested objects and arrays are passed to SQL as text.
     package init(_ view: JSONView) throws(Refusal) {
+        let count = view.kind == .array ? view.elementCount : view.memberCount
+        guard count <= Self.limit else {
+            throw .queryWrong("the query has \(count) parameter values; it may have at most \(Self.limit)")
+        }
         switch view.kind {
         case .null: self = .none
         case .array: self = .positional(view.elements().map(QueryValue.init))
@@ -94,8 +101,8 @@ package enum QueryParameters: Sendable, Equatable {
     package var size: Int {
         switch self {
         case .none: 0
-        case .positional(let values): values.reduce(0) { $0 + $1.size }
-        case .named(let values): values.reduce(0) { $0 + $1.name.utf8.count + $1.value.size }
+        case .positional(let values): values.reduce(0) { $0 + $1.memorySize }
+        case .named(let values): values.reduce(0) { $0 + QueryValue.text($1.name).memorySize + $1.value.memorySize }
         }
     }
 

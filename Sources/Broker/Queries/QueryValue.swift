@@ -61,7 +61,7 @@ package enum QueryValue: Sendable, Hashable {
         }
     }
 
-    /// The approximate memory use in bytes. Even an empty value has a nonzero size, so a limit on bytes also limits the
+    /// The size of the content in bytes. Even an empty value has a nonzero size, so a limit on bytes also limits the
     /// number of values.
     package var size: Int {
         switch self {
@@ -71,7 +71,21 @@ package enum QueryValue: Sendable, Hashable {
         }
     }
 
+    /// The approximate memory that the value uses as an element of an array, in bytes.
+    package var memorySize: Int {
+        let inline = MemoryLayout<QueryValue>.stride
+        switch self {
+        case .null, .bool, .integer, .real: return inline
+        case .text where size <= Self.longestInlineText: return inline
+        case .text, .json, .blob: return inline + Self.allocationOverhead + size
+        }
+    }
+
     private static let smallestSize = 8
+    /// Swift stores a string of up to this many bytes without an allocation.
+    private static let longestInlineText = 15
+    /// The bytes that an allocated string or array needs besides its content.
+    private static let allocationOverhead = 48
 }
 
 extension JSONWriter {

@@ -93,7 +93,8 @@ final class QueryDatabase {
         ] as [(CInt, CInt)] { _ = roost_sqlite_switch(handle, option, value) }
         for (limit, value) in [
             (SQLITE_LIMIT_LENGTH, CInt(settings.valueBytes)), (SQLITE_LIMIT_ATTACHED, 0),
-            (SQLITE_LIMIT_COMPOUND_SELECT, 100), (SQLITE_LIMIT_EXPR_DEPTH, 200), (SQLITE_LIMIT_VARIABLE_NUMBER, 1_000),
+            (SQLITE_LIMIT_COMPOUND_SELECT, 100), (SQLITE_LIMIT_EXPR_DEPTH, 200),
+            (SQLITE_LIMIT_VARIABLE_NUMBER, CInt(QueryParameters.limit)),
             (SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 1_000), (SQLITE_LIMIT_WORKER_THREADS, 0),
             (SQLITE_LIMIT_FUNCTION_ARG, 64),
         ] as [(CInt, CInt)] { sqlite3_limit(handle, limit, value) }
