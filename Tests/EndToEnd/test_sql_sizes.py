@@ -1,5 +1,7 @@
 """Tests small SQL requests that ask for much larger answers, or for much more memory."""
 
+import pytest
+
 from test_rustydb import Client
 from test_sql import ask
 
@@ -18,3 +20,18 @@ def test_a_query_has_at_most_1000_parameter_values(node):
     assert ask(node, "SELECT ?1000", [7] * 1_000)[1] == [[7]]
     for values in ([[]] * 1_001, {f"p{number}": 0 for number in range(1_001)}):
         assert "at most 1000" in ask(node, "SELECT :p0", values)[-1]
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [repeated("char(1)", 2_000), repeated("char(34)", 6_000), ",".join(["x'00'"] * 500)],
+    ids=["control characters", "quotes", "short blobs"],
+)
+def test_a_part_of_a_result_is_limited_by_its_json_and_its_memory(node, columns):
+    sql = f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 120) SELECT {columns} FROM n"
+    with Client(node) as client:
+        parts = [client.ask({"type": "query", "payload": {"sql": sql, "streaming": True}})["payload"]]
+        while parts[-1]["has_more"]:
+            parts.append(client.receive()["payload"])
+    counts = [len(part["rows"]) for part in parts]
+    assert sum(counts) == 120 and max(counts) < 100

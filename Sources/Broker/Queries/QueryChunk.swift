@@ -80,6 +80,15 @@ package struct QueryRow: Sendable, Hashable {
         self.values = values
         self.origin = origin
     }
+
+    /// The approximate memory of the values, in bytes.
+    package var memorySize: Int { values.reduce(0) { $0 + $1.memorySize } }
+
+    /// How many bytes the row counts toward ``Query/chunkBytes``: its size as JSON, but at least a third of its memory.
+    package var sizeInChunk: Int {
+        let jsonSize: Int = values.reduce(0) { $0 + $1.jsonSize }
+        return max(jsonSize, memorySize / 3)
+    }
 }
 
 /// The progress of a query.

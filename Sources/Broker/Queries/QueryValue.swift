@@ -81,6 +81,26 @@ package enum QueryValue: Sendable, Hashable {
         }
     }
 
+    /// The approximate size of the value as JSON, in bytes.
+    package var jsonSize: Int {
+        switch self {
+        case .null, .bool, .integer, .real, .json: return size
+        case .blob: return size + size / 3
+        case .text(var text): return size + text.withUTF8(Self.escapeBytes)
+        }
+    }
+
+    /// The most bytes that JSON's escapes add to a text. A control character can become `\u0001`.
+    private static func escapeBytes(in text: UnsafeBufferPointer<UInt8>) -> Int {
+        var added = 0
+        for byte in text {
+            added &+= byte < 0x20 ? 5 : 0
+            added &+= byte == UInt8(ascii: "\"") ? 1 : 0
+            added &+= byte == UInt8(ascii: "\\") ? 1 : 0
+        }
+        return added
+    }
+
     private static let smallestSize = 8
     /// Swift stores a string of up to this many bytes without an allocation.
     private static let longestInlineText = 15

@@ -56,6 +56,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private var largeRowMemory = (collected: 0, sent: 0)
     /// The size of all column names as JSON. Some protocols repeat the names in every row.
     private lazy var nameBytes = execution?.shape?.nameBytes ?? 0
+    private lazy var nameBytesPerRow = execution?.shape?.nameBytesPerRow ?? 0
     private var number = 0
     private let began = LinkClock.now()
     private var lastDelivery = LinkClock.now()
@@ -229,44 +230,38 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private var isIncremental: Bool { execution?.shape?.isIncremental ?? false }
 
-    /// A row's estimated size includes its column names, except for this many bytes of each name.
-    private static let uncountedNameBytes = 32
-
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
 
     private func append(_ row: QueryRow) throws(QueryStop) {
-        let size = row.values.reduce(0) { $0 + $1.size }
         if task.query.isLive, !isIncremental {
             let count = (current.counts[row] ?? 0) + 1
-            if count == 1 { try remember(row, size) }
+            if count == 1 { try remember(row) }
             current.counts[row] = count
             guard count > remembered.counts[row] ?? 0 else { return }
         }
-        try reserveIfLarge(row, size)
+        let size = row.sizeInChunk
+        try reserveIfLarge(jsonSize: nameBytes + size)
         rows.append(row)
-        // Add long column names to the estimated size, because some protocols repeat the names in every row.
-        bytes += columns.reduce(size) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) }
+        bytes += size + nameBytesPerRow
         guardian.figures.rows += 1
     }
 
     /// Reserves memory for a large row until the client has read it. The amount is twice the size of the row's JSON,
     /// because the event loop holds two copies: the text and the frame.
-    private func reserveIfLarge(_ row: QueryRow, _ size: Int) throws(QueryStop) {
-        guard nameBytes + size * QueryValue.longestEscape > Self.largeRowBytes else { return }
-        let jsonSize = row.values.reduce(nameBytes) { $0 + $1.jsonSize }
+    private func reserveIfLarge(jsonSize: Int) throws(QueryStop) {
         guard jsonSize > Self.largeRowBytes else { return }
         guard memory.reserve(2 * jsonSize) else { throw .refusal(.queryWrong(service.settings.memorySentence)) }
         largeRowMemory.collected += 2 * jsonSize
     }
 
     /// Reserves memory for a result row that a live query keeps for comparison with its next result.
-    private func remember(_ row: QueryRow, _ size: Int) throws(QueryStop) {
+    private func remember(_ row: QueryRow) throws(QueryStop) {
         guard current.counts.count < Self.rememberedRows else {
             throw .refusal(
                 .queryWrong(
                     "a live query that groups or orders may have at most \(Self.rememberedRows) different rows"))
         }
-        let bytes = size + row.values.count * MemoryLayout<QueryValue>.stride
+        let bytes = row.memorySize
         guard memory.reserve(bytes) else { throw .refusal(.queryWrong(service.settings.memorySentence)) }
         current.bytes += bytes
     }
@@ -368,22 +363,15 @@ extension ResultShape {
     /// The size of all column names as JSON.
     var nameBytes: Int { columns.reduce(0) { $0 + QueryValue.text($1.name).jsonSize } }
 
+    /// A row's estimated size includes its column names, except for this many bytes of each name.
+    private static let uncountedNameBytes = 32
+
+    /// The bytes that long column names add to each row of a chunk. Some protocols repeat the names in every row.
+    var nameBytesPerRow: Int { columns.reduce(0) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) } }
+
     /// The approximate memory that this description of the result's columns needs, in bytes. `reservedNames` counts
     /// twice, because the protocol adapter may keep its own entry for each name.
     var memorySize: Int {
         nameBytes + columns.count * MemoryLayout<QueryColumn>.stride + 2 * reservedNames.memorySize
-    }
-}
-
-extension QueryValue {
-    /// The size of an escaped control character in JSON, such as `\u0001`.
-    fileprivate static let longestEscape = 6
-
-    /// The approximate size of the value as JSON, in bytes.
-    fileprivate var jsonSize: Int {
-        switch self {
-        case .text(let text): size + text.utf8.count(where: { $0 < 0x20 }) * (Self.longestEscape - 1)
-        case .null, .bool, .integer, .real, .json, .blob: size
-        }
     }
 }

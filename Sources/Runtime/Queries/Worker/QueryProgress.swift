@@ -58,9 +58,12 @@ final class QueryProgress {
     }
 
     /// Adds a row to the result.
-    func append(_ row: QueryRow) {
+    ///
+    /// It must measure the row as ``QueryJob`` does. Otherwise a report could overflow the chunk, and the remaining
+    /// rows would wait in the node without counting toward the query's memory.
+    func append(_ row: QueryRow, nameBytes: Int) {
         rows.append(row)
-        rowBytes += row.values.reduce(0) { $0 + $1.size }
+        rowBytes += row.sizeInChunk + nameBytes
         if rows.count >= allowance.rows || rowBytes >= allowance.bytes { report(.running) }
     }
 

@@ -37,8 +37,9 @@ package enum QueryWorker {
         do throws(QueryStop) {
             let plan = try QueryPlan(assignment, node: node, progress: progress, memory: memory)
             node.send(.prepared(plan.shape))
+            let nameBytes = plan.shape.nameBytesPerRow
             while true {
-                while try plan.cursor.step() { progress.append(try plan.row()) }
+                while try plan.cursor.step() { progress.append(try plan.row(), nameBytes: nameBytes) }
                 plan.reset()
                 progress.reportEndOfPass()
             }
