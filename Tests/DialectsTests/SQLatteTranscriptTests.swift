@@ -110,6 +110,17 @@ struct SQLatteTranscriptTests {
                 + #""total_chunks":2,"execution_time_ms":150}}"#)
     }
 
+    @Test("counts the memory of the rows that it has not sent yet")
+    func memoryOfRows() {
+        let bench = bench()
+        _ = bench.send(#"{"type":"query","data":{"sql":"SELECT 1"}}"#)
+        let rows = [[QueryValue]](repeating: [.blob([1]), .blob([2])], count: 1_000)
+        _ = replies(bench, chunk(rows, figures(1_000)))
+        #expect(bench.conversation.heldBytes > 140_000)
+        _ = replies(bench, chunk(numbers(1), figures(1_001)))
+        #expect(bench.conversation.heldBytes < 1_000)
+    }
+
     @Test("sends few but large rows in chunks")
     func bytes() {
         let bench = bench()

@@ -25,12 +25,14 @@ struct SQLatteQueries {
         /// the broker has been handled, at most one chunk of rows remains here.
         var buffered: [QueryRow] = []
         var bytes = 0
+        /// The approximate memory of `buffered`, in bytes.
+        var memorySize = 0
         var chunks: UInt64 = 0
         var rows: UInt64 = 0
 
         var heldBytes: Int {
             let translationBytes: Int = translation?.count ?? 0
-            return sql.utf8.count + parameters.size + translationBytes + bytes
+            return sql.utf8.count + parameters.size + translationBytes + memorySize
         }
     }
 
@@ -91,6 +93,7 @@ struct SQLatteQueries {
         let id = Self.id(number)
         query.rows += UInt64(chunk.rows.count)
         query.buffered += chunk.rows
+        for row in chunk.rows { query.memorySize += row.memorySize }
         query.bytes += chunk.rows.reduce(0) { $0 + $1.values.reduce(0) { $0 + $1.size } }
         var texts: [[UInt8]] = []
         while query.buffered.count > Self.chunkRows { texts.append(Self.part(id, &query, chunk.columns)) }
@@ -183,6 +186,7 @@ extension SQLatteQueries {
             table(columns, rows, to: &writer)
         }
         query.bytes -= rows.reduce(0) { $0 + $1.values.reduce(0) { $0 + $1.size } }
+        for row in rows { query.memorySize -= row.memorySize }
         query.buffered.removeFirst(rows.count)
         return text
     }
