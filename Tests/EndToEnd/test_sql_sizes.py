@@ -1,7 +1,10 @@
 """Tests small SQL requests that ask for much larger answers, or for much more memory."""
 
+import json
+
 import pytest
 
+from live import LIMIT, connect
 from test_rustydb import Client
 from test_sql import ask
 
@@ -35,3 +38,15 @@ def test_a_part_of_a_result_is_limited_by_its_json_and_its_memory(node, columns)
             parts.append(client.receive()["payload"])
     counts = [len(part["rows"]) for part in parts]
     assert sum(counts) == 120 and max(counts) < 100
+
+
+def test_the_answers_to_a_batch_of_subscriptions_are_limited(node):
+    def subscribe(*events):
+        return {"type": "subscribe", "data": {"events": events}}
+
+    with connect(f"{node.url}/ws") as socket:
+        socket.send(json.dumps(subscribe("a", *(str(number).ljust(250, "x") for number in range(99)))))
+        assert json.loads(socket.recv(LIMIT))["type"] == "subscribed"
+        socket.send(json.dumps({"type": "batch", "data": {"messages": [subscribe("a")] * 90}}))
+        types = [json.loads(socket.recv(LIMIT))["type"] for _ in range(90)]
+    assert (types[0], types[-1]) == ("subscribed", "error")

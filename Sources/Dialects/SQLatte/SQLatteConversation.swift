@@ -118,9 +118,14 @@ package final class SQLatteConversation: Dialect {
     private static let translation = "translate"
     private static let firstQueryAuthentication = "held"
 
+    /// Once the prepared answers to a batch exceed this many bytes, its remaining messages are refused. The answer to
+    /// even a short `subscribe` lists all event types.
+    private static let batchAnswerBytes = 2 << 20
+
     private func batch(_ message: SQLatteMessage) throws(Refusal) -> [DialectStep] {
         var steps: [DialectStep] = []
         var questionBytes = 0
+        var answerBytes = 0
         for item in try SQLatteRequests.batch(message.data) {
             var type = ""
             do throws(Refusal) {
@@ -140,7 +145,12 @@ package final class SQLatteConversation: Dialect {
                             "the questions of a batch may have at most \(SQLStatement.limit) bytes in total")
                     }
                 }
-                steps += try self.steps(for: inner)
+                guard answerBytes + subscriptions.heldBytes <= Self.batchAnswerBytes else {
+                    throw .invalidMessage("the answers to this batch are too large; send fewer messages at once")
+                }
+                let added = try self.steps(for: inner)
+                for case .send(let text) in added { answerBytes += text.count }
+                steps += added
             } catch {
                 steps.append(Self.refuse(error, type))
             }
