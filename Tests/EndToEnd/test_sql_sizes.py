@@ -50,3 +50,10 @@ def test_the_answers_to_a_batch_of_subscriptions_are_limited(node):
         socket.send(json.dumps({"type": "batch", "data": {"messages": [subscribe("a")] * 90}}))
         types = [json.loads(socket.recv(LIMIT))["type"] for _ in range(90)]
     assert (types[0], types[-1]) == ("subscribed", "error")
+
+
+def test_the_limit_on_a_row_applies_after_invalid_text_is_repaired(node):
+    invalid = repeated(repeated("x'ff'", 1_000), 1_500)
+    answer = ask(node, f"SELECT {invalid} a, {invalid} b")
+    assert answer[0] == 400
+    assert "a row of the result" in answer[2]

@@ -37,7 +37,7 @@ final class QueryExecution {
             assignment.topics.append(try reader.summary())
         }
         self.readers = readers
-        // The frame limit must be well above the row limit, because replacing invalid UTF-8 can triple a row's size.
+        // The frame limit must be well above the row limit, because other rows can precede the largest one.
         process = try WorkerProcess(frameLimit: 4 * service.settings.rowBytes)
         try send(assignment.encoded)
     }

@@ -181,12 +181,17 @@ final class QueryPlan {
         return QueryValue(key)
     }
 
+    private var rowTooLarge: QueryStop {
+        .refusal(.queryWrong("a row of the result is larger than the limit of \(rowBytes) bytes"))
+    }
+
     /// The current row.
     func row() throws(QueryStop) -> QueryRow {
-        guard cursor.rowSize <= rowBytes else {
-            throw .refusal(.queryWrong("a row of the result is larger than the limit of \(rowBytes) bytes"))
-        }
+        guard cursor.rowSize <= rowBytes else { throw rowTooLarge }
         let values = columns.indices.map(value)
+        // Check again, because replacing invalid UTF-8 can triple the size.
+        let size: Int = values.reduce(0) { $0 + $1.size }
+        guard size <= rowBytes else { throw rowTooLarge }
         guard hasSourceMessage else { return QueryRow(values: values) }
         let rest = Self.originColumns.indices.map { cursor.value(columns.count + $0) }
         guard case .integer(let offset) = rest[0], offset >= 0, case .integer(let partition) = rest[1],
