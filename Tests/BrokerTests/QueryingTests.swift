@@ -255,6 +255,13 @@ struct QueryingTests {
         #expect(QueryParameters.named([(name: "a", value: value)]).size >= 88)
     }
 
+    @Test("counts the memory of short values in a waiting result")
+    func shortValues() {
+        let rows = [QueryRow(values: [.blob([1])])]
+        let waiting = QueryChunk(number: 0, columns: [], rows: rows, figures: QueryFigures(), end: nil)
+        #expect(waiting.waitingBytes >= 72)
+    }
+
     @Test("counts empty values towards the size of a chunk")
     func emptyValues() {
         let values: [QueryValue] = [.null, .text(""), .blob([]), .text("0123456789")]

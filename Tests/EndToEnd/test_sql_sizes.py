@@ -5,7 +5,6 @@ import json
 import pytest
 
 from live import LIMIT, connect
-from test_rustydb import Client
 from test_sql import ask
 
 
@@ -32,10 +31,11 @@ def test_a_query_has_at_most_1000_parameter_values(node):
 )
 def test_a_part_of_a_result_is_limited_by_its_json_and_its_memory(node, columns):
     sql = f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 120) SELECT {columns} FROM n"
-    with Client(node) as client:
-        parts = [client.ask({"type": "query", "payload": {"sql": sql, "streaming": True}})["payload"]]
-        while parts[-1]["has_more"]:
-            parts.append(client.receive()["payload"])
+    parts = []
+    with connect(f"{node.url}/api/v1/stream", max_size=None) as socket:
+        socket.send(json.dumps({"type": "query", "payload": {"sql": sql, "streaming": True}}))
+        while not parts or parts[-1]["has_more"]:
+            parts.append(json.loads(socket.recv(LIMIT))["payload"])
     counts = [len(part["rows"]) for part in parts]
     assert sum(counts) == 120 and max(counts) < 100
 

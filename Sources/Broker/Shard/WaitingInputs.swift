@@ -90,20 +90,7 @@ extension PeerMessage {
 
 extension QueryChunk {
     /// The approximate memory use of this chunk's rows, in bytes.
-    package var waitingBytes: Int {
-        var bytes = 0
-        for row in rows {
-            bytes += row.values.count * MemoryLayout<QueryValue>.stride
-            for value in row.values {
-                switch value {
-                case .text(let text): bytes += text.utf8.count
-                case .json(let data), .blob(let data): bytes += data.count
-                default: break
-                }
-            }
-        }
-        return bytes
-    }
+    package var waitingBytes: Int { rows.reduce(0) { $0 + $1.memorySize } }
 }
 
 extension Result<TopicPage, Refusal> {
