@@ -83,7 +83,7 @@ package final class Consumer {
 
     /// The consumer's approximate memory use in bytes. Each message counts in full, even if other connections use the
     /// same copy of it.
-    var byteCount: Int { window.byteCount + subscriptions.byteCount + (reader.cursors.count + steps.count) * 256 }
+    var byteCount: Int { window.byteCount + subscriptions.byteCount + reader.byteCount + steps.count * 256 }
 
     var isOpen: Bool { if case .open = stage { true } else { false } }
 

@@ -31,7 +31,7 @@ final class ConsumerHandler {
         self.groupMembers = groupMembers
         directory =
             context.location.loop == ConsumerDirectory.loop
-            ? ConsumerDirectory(settings: context.settings, ledger: context.ledger) : nil
+            ? ConsumerDirectory(settings: context.settings, ledger: context.ledger, hasMemory: context.hasMemory) : nil
     }
 
     func perform(

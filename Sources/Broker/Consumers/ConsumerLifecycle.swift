@@ -12,6 +12,9 @@ final class ConsumerLifecycle {
     private let loader: ConsumerLoader
     private let consumerSender: ConsumerSender
     private let sharing: SharingHandler
+    /// The stored states of the consumers that are resuming with an expiry of 0. The directory has already deleted such
+    /// a state, and gets it back if the node has no memory to resume the consumer.
+    private var deletedSnapshots: [ConsumerID: ConsumerSnapshot] = [:]
 
     init(
         context: ShardContext, consumers: Consumers, authorizer: Authorizer, monitoring: MonitoringHandler,
@@ -95,6 +98,10 @@ final class ConsumerLifecycle {
     }
 
     func restore(_ consumer: Consumer, generation: UInt64, from snapshot: ConsumerSnapshot?, _ turn: inout Turn) {
+        if let snapshot, !consumer.isDurable { deletedSnapshots[consumer.id] = snapshot }
+        let size = snapshot?.progress.count ?? 0
+        let isShort = size > 0 && !context.hasMemory(size * ConsumerLimits.progressExpansion)
+        if isShort, size > ConsumerLimits.smallBytes { return close(consumer, because: .shortOfMemory, &turn) }
         let progress: ConsumerProgress
         do throws(FormatError) { progress = try ConsumerProgress(snapshot?.progress ?? []) } catch {
             return close(consumer, because: .internal("the consumer's record is damaged (\(error)): reset it"), &turn)
@@ -116,6 +123,8 @@ final class ConsumerLifecycle {
             if !rest.isEmpty { cursors[name] = rest }
         }
         consumer.reader.restore(cursors, after: context.topics.deliveredThrough, at: turn.now.monotonic)
+        let bytes = consumer.byteCount + progress.subscriptions.count * Session.subscriptionBytes
+        if isShort, bytes > ConsumerLimits.smallBytes { close(consumer, because: .shortOfMemory, &turn) }
     }
 
     func saved(_ consumer: Consumer, _ refusal: Refusal?, _ turn: inout Turn) {
@@ -142,7 +151,10 @@ final class ConsumerLifecycle {
         _ turn: inout Turn
     ) {
         if consumer.connection != nil { startPendingSubscriptions(consumer, &turn) }
-        let snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
+        var snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
+        if let deleted = deletedSnapshots.removeValue(forKey: consumer.id), refusal == Refusal.shortOfMemory {
+            snapshot = deleted
+        }
         let keepsWill = keepsWill && consumer.isOpen && !consumer.isWillDiscarded
         turn.send(
             .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill),
@@ -242,7 +254,11 @@ final class ConsumerLifecycle {
         {
             return close(consumer, because: .loopIsBehind, &turn)
         }
+        let isLarge = opened.subscriptions.count * Session.subscriptionBytes > ConsumerLimits.smallBytes
         for subscription in opened.subscriptions {
+            if !context.hasMemory(Session.subscriptionBytes), isLarge {
+                return close(consumer, because: .shortOfMemory, &turn)
+            }
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
                 return close(consumer, because: refusal, &turn)
             }
@@ -349,7 +365,9 @@ final class ConsumerLifecycle {
         while budget > 0, let step = consumer.steps.popFirst() {
             switch step {
             case .scan(let filter, let scan, let last):
+                let before = consumer.reader.byteCount
                 budget -= self.scan(filter, scan, after: last, limit: budget, consumer, &turn)
+                checkGrowth(of: consumer, from: before, scanning: filter, &turn)
             case .awaitInterest(let filter):
                 let isWaiting =
                     consumer.subscriptions.holdsInterest(filter) && !context.subscriptions.isForwarded(filter)
@@ -380,6 +398,21 @@ final class ConsumerLifecycle {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
+    /// Refuses the request that has caused a scan, if the node has no memory for the topics that the scan finds.
+    ///
+    /// - Parameter before: the size of the consumer's reader before the last part of the scan, in bytes.
+    private func checkGrowth(of consumer: Consumer, from before: Int, scanning filter: TopicFilter, _ turn: inout Turn)
+    {
+        let bytes = consumer.reader.byteCount
+        guard bytes > before, !context.hasMemory(bytes - before), bytes > ConsumerLimits.smallBytes else { return }
+        guard consumer.isOpen else { return close(consumer, because: .shortOfMemory, &turn) }
+        // Failing would delete a group. `GroupMemoryLimiter` limits the cursors of an open group instead.
+        let id = ConsumerSubscription.ID(filter)
+        if !consumer.key.isGroup, consumer.subscriptions[id] != nil {
+            fail(id, of: consumer, because: .shortOfMemory, &turn)
+        }
+    }
+
     /// Starts the pending subscriptions of a closing consumer, so that they are saved with the consumer. A subscription
     /// can still be pending if the client subscribed and then disconnected without waiting for the reply.
     ///
@@ -400,6 +433,7 @@ final class ConsumerLifecycle {
             consumer.steps.append(.save(.admitMembers))
         }
         consumer.stage = .open
+        deletedSnapshots[consumer.id] = nil
         reportRights(of: consumer, &turn)
         // The queued deliveries are about to be sent, but the saved state of the consumer lists them as "not yet sent".
         // So arrange to save the consumer again.

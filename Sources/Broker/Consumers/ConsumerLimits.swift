@@ -55,6 +55,10 @@ enum ConsumerLimits {
     /// The size limit of a consumer's saved progress. Cursors that do not fit are left out. When the consumer is
     /// resumed, it reads those topics from their oldest message.
     static let progressBytes = 1 << 20
+    /// A consumer may take this many bytes of memory even while the node is critically short of memory.
+    static let smallBytes = 8 << 10
+    /// Decoded progress takes up to about this many times the memory of its stored form.
+    static let progressExpansion = 32
     /// How many recent sessions a consumer remembers. With the option ``ConsumerSubscription/skipsOwn``, the consumer
     /// does not deliver messages that were published in these sessions.
     static let sessions = 4

@@ -42,6 +42,9 @@ package struct ConsumerReader {
 
     package init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
 
+    /// The approximate memory of the cursors and backlogs in bytes, including the spare room in their tables.
+    var byteCount: Int { (cursors.count + cursors.capacity + backlogs.count + backlogs.capacity) * 128 }
+
     var isReading: Bool { running != nil }
 
     func awaits(_ id: ReadID) -> Bool { running?.id == id }

@@ -34,10 +34,13 @@ package struct ConsumerDirectory {
 
     private let settings: ShardSettings
     private let ledger: any Ledger
+    private let hasMemory: (Int) -> Bool
     private var table: ConsumerTable
     private var loader: ConsumerTableLoader
     private var peers = Peers()
     private var holders = CompactDictionary<ConsumerKey, Holder>()
+    /// The former expiry of each stored consumer whose holder has resumed it with an expiry of 0.
+    private var formerExpiries: [ConsumerKey: Duration] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
     private var claimClock = ClaimClock()
     /// Other nodes' inquiries about consumers. An inquiry waits here while the table `$consumers` is loading, or while
@@ -62,7 +65,9 @@ package struct ConsumerDirectory {
         var record: ConsumerRecord
     }
 
-    package init(settings: ShardSettings, ledger: any Ledger) {
+    /// - Parameter hasMemory: returns whether the node can spare this many bytes.
+    package init(settings: ShardSettings, ledger: any Ledger, hasMemory: @escaping (Int) -> Bool = { _ in true }) {
+        self.hasMemory = hasMemory
         self.settings = settings
         self.ledger = ledger
         table = ConsumerTable(settings: settings, ledger: ledger)
@@ -246,7 +251,15 @@ package struct ConsumerDirectory {
         if claims[key]?.request?.address == address { endClaim(key, &turn) }
         guard let holder = holders[key], holder.address == address else { return }
         holders[key] = nil
-        if holder.record.status == .held, !isSuperseded(holder) {
+        if let formerExpiry = formerExpiries.removeValue(forKey: key), let snapshot, !isSuperseded(holder) {
+            // The holder had no memory to resume the consumer. Put back the state that opening has deleted.
+            var record = holder.record
+            record.status = .held
+            record.expiry = formerExpiry
+            record.snapshot = snapshot
+            record.will = nil
+            cleanUp(record, &turn)
+        } else if holder.record.status == .held, !isSuperseded(holder) {
             var record = holder.record
             if let snapshot { record.snapshot = snapshot }
             if findRoom(for: &record, isAdmin: holder.isAdmin) != nil { record = holder.record }
@@ -384,6 +397,8 @@ package struct ConsumerDirectory {
         awaitsReplicas: Bool, _ turn: inout Turn
     ) throws(Refusal) {
         let (now, address) = (turn.now.wall, request.address)
+        let size = request.resumes ? (newest?.snapshot.progress.count ?? 0) : 0
+        if size > ConsumerLimits.smallBytes, !hasMemory(size) { throw Refusal.shortOfMemory }
         var previous = newest
         if !request.resumes { previous?.expiry = .zero }
         if previous != nil { try applyDeadlines(to: &previous!, at: now) }
@@ -400,6 +415,7 @@ package struct ConsumerDirectory {
         var holder = Holder(address: address, isAdmin: request.isAdmin, record: record)
         let sequence = record.status == .held || (newest?.status ?? .ended) != .ended ? try store(&holder) : nil
         holders[key] = holder
+        if request.expiry == .zero, let previous { formerExpiries[key] = previous.expiry }
         turn.send(.granted(address.id, generation: record.generation, resuming: previous?.snapshot), to: address)
         guard let sequence, awaitsReplicas else { return turn.send(.saved(address.id, nil), to: address) }
         writes.append((address, sequence))

@@ -1,0 +1,112 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A stored consumer on a node that is short of memory")
+struct ConsumerMemoryTests {
+    private final class Memory {
+        var isShort = false
+        /// The most bytes that the node can spare at once, even if it is not short of memory.
+        var spareBytes = Int.max
+    }
+
+    private let memory = Memory()
+    private let bench: Bench
+
+    init() {
+        bench = Bench(hasMemory: { [memory] bytes in !memory.isShort && bytes <= memory.spareBytes })
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        bench.create("a")
+    }
+
+    /// Lets the shard finish its work, and reports all its writes as replicated.
+    private func replicate() {
+        bench.runUntilIdle()
+        bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        bench.runUntilIdle()
+    }
+
+    private func startOpening(_ index: UInt32, expiry: Int = 60) -> ConnectionID {
+        let client = bench.open(index)
+        _ = bench.lines(client)
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(expiry), window: 1_000)
+        bench.send(.consumer(.open(options)), from: client)
+        return client
+    }
+
+    private func open(_ index: UInt32) -> ConnectionID {
+        let client = startOpening(index)
+        replicate()
+        return client
+    }
+
+    private func subscriber(to texts: [String]) -> ConnectionID {
+        let client = open(0)
+        let wanted = texts.map { ConsumerSubscription(.init(filter($0)), guarantee: .atLeastOnce) }
+        bench.send(.consumer(.subscribe(wanted)), from: client)
+        replicate()
+        _ = bench.lines(client)
+        return client
+    }
+
+    /// Stores a consumer that has missed one message in the topic `a`.
+    private func store(alsoFollowing texts: [String], missing payload: String = "7") {
+        bench.close(subscriber(to: ["a"] + texts))
+        replicate()
+        bench.publish("a", payload)
+        bench.deliver()
+    }
+
+    private func expectRefusalAndRecovery(of client: ConnectionID) {
+        replicate()
+        #expect(bench.lines(client).map { $0.contains("short of memory") } == [true])
+        memory.isShort = false
+        #expect(bench.lines(open(2)) == ["resumed", "#1 7"])
+    }
+
+    @Test("resumes if it is small")
+    func small() {
+        store(alsoFollowing: ["t/#"])
+        memory.isShort = true
+        #expect(bench.lines(open(1)) == ["resumed", "#1 7"])
+    }
+
+    @Test("is refused if it has many subscriptions, and keeps its state", arguments: [20, 200], [0, 60])
+    func manySubscriptions(count: Int, expiry: Int) {
+        let prefix = String(repeating: "x", count: 50)
+        store(alsoFollowing: (0..<count).map { "\(prefix)/\($0)/+" })
+        memory.isShort = true
+        expectRefusalAndRecovery(of: startOpening(1, expiry: expiry))
+    }
+
+    @Test("is refused if the shortage begins while it is opening", arguments: [0, 60])
+    func lateShortage(expiry: Int) {
+        store(alsoFollowing: (0..<20).map { "t/\($0)/+" })
+        let client = startOpening(1, expiry: expiry)
+        memory.isShort = true
+        expectRefusalAndRecovery(of: client)
+    }
+
+    @Test("is refused if its wildcard matches many topics", arguments: [0, 60])
+    func manyTopics(expiry: Int) {
+        store(alsoFollowing: ["t/#"])
+        for number in 0..<100 { bench.create("t/\(number)") }
+        memory.isShort = true
+        expectRefusalAndRecovery(of: startOpening(1, expiry: expiry))
+    }
+
+    @Test("cannot add a wildcard that needs many cursors")
+    func manyCursors() {
+        for number in 0..<100 {
+            bench.create("t/\(number)")
+            bench.publish("t/\(number)", "1")
+        }
+        bench.deliver()
+        memory.spareBytes = 4_096
+        let client = subscriber(to: ["a", "t/#"])
+        bench.publish("t/0", "2")
+        bench.publish("a", "7")
+        bench.deliver()
+        #expect(bench.lines(client) == ["#1 7"])
+    }
+}
