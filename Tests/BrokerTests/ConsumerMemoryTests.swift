@@ -109,4 +109,22 @@ struct ConsumerMemoryTests {
         bench.deliver()
         #expect(bench.lines(client) == ["#1 7"])
     }
+
+    @Test("loses its connection but no message if its wildcard gains many topics")
+    func growingWildcard() {
+        let client = subscriber(to: ["t/#"])
+        memory.isShort = true
+        for number in 0..<200 {
+            bench.create("t/\(number)")
+            bench.publish("t/\(number)", "1")
+        }
+        bench.deliver()
+        #expect(bench.closes == ["evicted"])
+        memory.isShort = false
+        bench.publish("t/199", "2")
+        bench.deliver()
+        bench.close(client)
+        let deliveries = bench.lines(open(1)).filter { $0.hasPrefix("#") }
+        #expect(deliveries.count == 201)
+    }
 }

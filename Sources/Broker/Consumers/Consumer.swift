@@ -32,6 +32,9 @@ package final class Consumer {
     /// Whether the client has withdrawn its will message. If so, the will is never published, no matter how the
     /// consumer is closed.
     var isWillDiscarded = false
+    /// Whether the consumer's connection is being closed for lack of memory. The consumer then ignores new messages, so
+    /// its cursors must not move past them.
+    var isOutOfMemory = false
     /// The client's connection; nil for a *dispatcher*. A dispatcher is an internal consumer that reads messages for a
     /// ``ConsumerGroup`` and assigns them to the group's members.
     let connection: ConnectionID?

@@ -150,9 +150,11 @@ final class ConsumerLifecycle {
         because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
         _ turn: inout Turn
     ) {
-        if consumer.connection != nil { startPendingSubscriptions(consumer, &turn) }
+        if consumer.connection != nil, !consumer.isOutOfMemory { startPendingSubscriptions(consumer, &turn) }
         var snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
-        if let deleted = deletedSnapshots.removeValue(forKey: consumer.id), refusal == Refusal.shortOfMemory {
+        if let deleted = deletedSnapshots.removeValue(forKey: consumer.id),
+            refusal == Refusal.shortOfMemory || consumer.isOutOfMemory
+        {
             snapshot = deleted
         }
         let keepsWill = keepsWill && consumer.isOpen && !consumer.isWillDiscarded
@@ -361,6 +363,7 @@ final class ConsumerLifecycle {
     /// Runs a consumer's queued steps. Stops when a step must wait, or when the work limit for one iteration of the
     /// event loop is reached.
     func runSteps(of consumer: Consumer, _ turn: inout Turn) {
+        guard !consumer.isOutOfMemory else { return }
         var budget = context.settings.topics.perTurn
         while budget > 0, let step = consumer.steps.popFirst() {
             switch step {

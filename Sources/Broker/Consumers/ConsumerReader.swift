@@ -45,6 +45,13 @@ package struct ConsumerReader {
     /// The approximate memory of the cursors and backlogs in bytes, including the spare room in their tables.
     var byteCount: Int { (cursors.count + cursors.capacity + backlogs.count + backlogs.capacity) * 128 }
 
+    /// Roughly how many bytes the reader's tables may allocate for a message in a topic that has no backlog.
+    func bytesToGrow(for topic: TopicName) -> Int {
+        var entries = backlogs.count == backlogs.capacity ? backlogs.count : 0
+        if cursors.count == cursors.capacity, cursors[topic] == nil { entries += cursors.count }
+        return entries * 128
+    }
+
     var isReading: Bool { running != nil }
 
     func awaits(_ id: ReadID) -> Bool { running?.id == id }

@@ -298,6 +298,7 @@ final class ConsumerSender {
                 continue
             }
             if consumer.reader.hasRead(message.offset, of: partition, in: name) { continue }
+            guard admitMessage(in: name, to: consumer, &turn) else { continue }
             let isPostponed = !postponed.isEmpty && postponed.contains(consumer.id)
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
@@ -319,6 +320,20 @@ final class ConsumerSender {
             context.topics.withoutLiveConsumers[name] = conditions
         }
         return receivers.count - skippedCount
+    }
+
+    /// Returns whether the node has memory for a consumer's position in a topic. If not, evicts the connection.
+    ///
+    /// Consumers with the same wildcard fill their tables at the same time, so thousands of tables can double at once.
+    private func admitMessage(in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard !consumer.isOutOfMemory else { return false }
+        let bytes = consumer.reader.bytesToGrow(for: topic)
+        guard bytes > ConsumerLimits.smallBytes, let connection = consumer.connection, !context.hasMemory(bytes) else {
+            return true
+        }
+        consumer.isOutOfMemory = true
+        turn.emit(.evict(connection))
+        return false
     }
 
     /// The consumers that must switch to the log.
