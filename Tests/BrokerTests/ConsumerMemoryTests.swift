@@ -127,4 +127,16 @@ struct ConsumerMemoryTests {
         let deliveries = bench.lines(open(1)).filter { $0.hasPrefix("#") }
         #expect(deliveries.count == 201)
     }
+
+    @Test("waits for memory before it loads a large backlog")
+    func largeBacklog() {
+        store(alsoFollowing: [], missing: String(repeating: "7", count: 20_000))
+        memory.isShort = true
+        let client = open(1)
+        #expect(bench.lines(client) == ["resumed"])
+        memory.isShort = false
+        bench.wait(.seconds(1))
+        bench.runUntilIdle()
+        #expect(bench.lines(client).count == 1)
+    }
 }

@@ -351,9 +351,16 @@ final class ConsumerSender {
         return Set(chosen.compactMap { consumers[context.sessions[$0].connection]?.id })
     }
 
+    /// Whether a consumer may keep a page from the log. Each consumer has its own copy of the messages in a page.
+    private func hasMemory(for page: TopicPage, of consumer: Consumer) -> Bool {
+        var bytes = page.messages.count * DeliveryWindow.deliveryBytes
+        for item in page.messages { bytes += item.record.payloadCount }
+        return context.hasMemory(bytes) || bytes + consumer.window.byteCount <= ConsumerLimits.smallBytes
+    }
+
     func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {
         guard let consumer = consumers[id], let purpose = consumer.reader.readEnded(read) else { return }
-        guard case .success(let page) = result else {
+        guard case .success(let page) = result, hasMemory(for: page, of: consumer) else {
             return consumer.retry(after: context.settings.groups.retryDelay, &turn)
         }
         switch purpose {

@@ -7,6 +7,8 @@ package struct DeliveryWindow {
     /// The maximum number of deliveries that are saved with the consumer. The window itself can hold more, for example
     /// in a group with many users.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
+    /// The approximate memory of a delivery without its message, in bytes.
+    static let deliveryBytes = 256
 
     /// The maximum number of deliveries in flight.
     let size: Int
@@ -45,7 +47,7 @@ package struct DeliveryWindow {
     var hasQueued: Bool { !queue.isEmpty }
 
     /// The approximate memory of the deliveries and their messages in bytes.
-    var byteCount: Int { bytes + deliveries.count * 256 }
+    var byteCount: Int { bytes + deliveries.count * Self.deliveryBytes }
 
     /// Whether the window has room to send another delivery. Always true if the consumer hands out a group's messages.
     /// In that case, each user in the group has a separate limit, which ``hasRoom(for:)`` checks.
