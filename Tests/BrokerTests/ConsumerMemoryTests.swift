@@ -139,4 +139,17 @@ struct ConsumerMemoryTests {
         bench.runUntilIdle()
         #expect(bench.lines(client).count == 1)
     }
+
+    @Test("counts its subscriptions, and those that each delivery lists, toward its connection's memory")
+    func estimate() {
+        let name = Array(repeating: "t", count: 20).joined(separator: "/")
+        bench.create(name)
+        let client = subscriber(to: (1...20).map { String(repeating: "t/", count: $0) + "#" })
+        let before = bench.shard.memory(of: client, branches: [])?.bytes ?? 0
+        for _ in 0..<100 { bench.publish(name, "1") }
+        bench.deliver()
+        let after = bench.shard.memory(of: client, branches: [])?.bytes ?? 0
+        #expect(before >= 20_000)
+        #expect(after - before >= 80_000)
+    }
 }

@@ -25,7 +25,7 @@ struct ConsumerSubscriptions {
     var count: Int { all.count }
 
     /// The approximate memory of the subscriptions in bytes.
-    var byteCount: Int { count * 512 + extraBytes }
+    var byteCount: Int { count * Session.subscriptionBytes + bytes + extraBytes }
 
     var ids: some Collection<ID> { all.keys }
 

@@ -19,6 +19,8 @@ package struct DeliveryWindow {
     private var last = PendingDelivery.ID()
     /// The total size of the deliveries' messages. A message counts even if it is no longer in memory.
     private var bytes = 0
+    /// The total length of the deliveries' lists of matching subscriptions.
+    private var matchCount = 0
     /// The deliveries whose messages are in memory. Tracked only for a group's dispatcher.
     private var loaded: Set<UInt16> = []
     private(set) var loadedBytes = 0
@@ -47,7 +49,9 @@ package struct DeliveryWindow {
     var hasQueued: Bool { !queue.isEmpty }
 
     /// The approximate memory of the deliveries and their messages in bytes.
-    var byteCount: Int { bytes + deliveries.count * Self.deliveryBytes }
+    var byteCount: Int {
+        bytes + deliveries.count * Self.deliveryBytes + matchCount * MemoryLayout<ConsumerSubscription>.stride
+    }
 
     /// Whether the window has room to send another delivery. Always true if the consumer hands out a group's messages.
     /// In that case, each user in the group has a separate limit, which ``hasRoom(for:)`` checks.
@@ -87,6 +91,7 @@ package struct DeliveryWindow {
         deliveries[number] = delivery
         queue.append(number)
         bytes += delivery.size
+        matchCount += delivery.subscriptions.count
         if delivery.item != nil { noteLoaded(number) }
         if delivery.assignment != nil { assignedCount += 1 }
     }
@@ -123,6 +128,7 @@ package struct DeliveryWindow {
 
     private mutating func subtractSize(of delivery: PendingDelivery) {
         bytes -= delivery.size
+        matchCount -= delivery.subscriptions.count
         if loaded.remove(delivery.id.number) != nil { loadedBytes -= delivery.size }
         loaded.shrinkIfSparse()
     }
@@ -247,6 +253,7 @@ package struct DeliveryWindow {
         bytes += item.record.payloadCount - deliveries[existing: number].size
         deliveries[existing: number].item = item
         deliveries[existing: number].size = item.record.payloadCount
+        matchCount += subscriptions.count - deliveries[existing: number].subscriptions.count
         deliveries[existing: number].subscriptions = subscriptions
         noteLoaded(number)
     }
