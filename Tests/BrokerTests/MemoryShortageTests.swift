@@ -61,4 +61,22 @@ struct MemoryShortageTests {
         #expect(Set(bench.closes) == (isShort ? ["evicted"] : []))
         #expect((bench.lists.count == 201) == !isShort)
     }
+
+    @Test("returns retained messages one by one instead of collecting them", arguments: [false, true])
+    func shortensRetainedPages(isShort: Bool) {
+        for name in ["r/1", "r/2"] {
+            bench.create(name)
+            var publish = Command.Publish(topic: topic(name), payload: [49])
+            publish.headers = [RetainedMessage.marker]
+            bench.send(.publish(publish), from: client)
+            bench.deliver()
+            bench.runUntilIdle()
+        }
+        memory.isShort = isShort
+        bench.send(.retained(filter("r/#"), after: nil), from: client)
+        bench.runUntilIdle()
+        let page = bench.lines(client).last ?? ""
+        #expect(page.contains("r/1"))
+        #expect(page.contains("r/2") == !isShort)
+    }
 }

@@ -93,10 +93,14 @@ package final class RetainedHandler {
             var lookup = lookup
             let name = lookup.names.removeFirst()
             lookup.page.messages += rows.messages.compactMap(RetainedMessage.init(row:))
-            let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.size }
+            let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.memorySize }
+            // The messages of an unfinished lookup count toward no connection. In a shortage, hand them over at once.
+            // Each takes memory twice: as a row, and in decoded form.
+            let addedBytes = rows.messages.reduce(0) { $0 + $1.record.payloadCount }
+            let isShort = bytes > 0 && !context.hasMemory(2 * addedBytes)
             let isFull =
                 bytes >= context.settings.reads.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
-            if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
+            if isFull || isShort, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
             // Put the lookup at the front of the queue, so that it finishes before new lookups start. This saves
             // memory, because every unfinished lookup holds the messages that it has found.
             context.sessions[sessionIndex].reads.requeue(.retained(lookup))
