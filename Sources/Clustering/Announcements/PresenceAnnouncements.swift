@@ -19,6 +19,14 @@ package struct PresenceAnnouncements {
     private var users = UserCounts()
     /// The presence changes that some reachable node has not received yet, and the event loop that waits for each.
     private var unconfirmed = PendingConfirmations()
+    /// How many held entries were checked since the last call of ``advance(topics:)``.
+    private var checkedCount = 0
+    /// The changed topics whose held entries ``advance(topics:)`` must check.
+    private var postponed: Set<TopicName> = []
+
+    /// After this many checks of held entries, further checks wait for ``advance(topics:)``. Otherwise a burst of
+    /// changes to a topic would check every entry once for each change.
+    private static let checkLimit = 1_024
 
     /// - Parameter node: this node.
     package init(node: NodeID) { self.node = node }
@@ -170,10 +178,44 @@ package struct PresenceAnnouncements {
         if name == nil, case .purge(.forgotten(let fingerprint, _)) = item.record.body {
             name = peers.values.compactMap { $0.heldName(fingerprint) }.first
         }
-        guard let name else { return shifts }
-        for peer in peers.filter({ $0.value.isHolding }).keys.sorted() {
-            let held = peers[peer]?.heldChanges(concerning: name) ?? []
-            shifts += applyOrHold(held, of: peer, topics: topics)
+        guard let name, peers.values.contains(where: { $0.isHolding }) else { return shifts }
+        for changed in name.deadLetterSource == nil ? [name] : [name, name.governingTopic] {
+            let heldCount: Int = peers.values.reduce(0) { $0 + $1.heldEntries(governedBy: changed).count }
+            guard heldCount > 0 else { continue }
+            if checkedCount < Self.checkLimit {
+                checkedCount += heldCount
+                shifts += releaseHeld(governedBy: changed, topics: topics)
+            } else {
+                postponed.insert(changed)
+            }
+        }
+        return shifts
+    }
+
+    /// Makes the checks that ``registryChanged(by:topics:)`` has postponed. Call it periodically.
+    package mutating func advance(topics: TopicLookup) -> [PresenceShift] {
+        let names = postponed.sorted()
+        (postponed, checkedCount) = ([], 0)
+        var shifts: [PresenceShift] = []
+        for name in names { shifts += releaseHeld(governedBy: name, topics: topics) }
+        return shifts
+    }
+
+    /// Applies the held entries that no longer have to wait for a topic. The other entries are only read.
+    private mutating func releaseHeld(governedBy name: TopicName, topics: TopicLookup) -> [PresenceShift] {
+        let topic = topics(name)
+        var shifts: [PresenceShift] = []
+        for peer in peers.keys.sorted() {
+            var ready: [PresenceChange] = []
+            for (key, entry) in peers[peer]?.heldEntries(governedBy: name) ?? [:] {
+                let change = PresenceChange.set(key, entry)
+                let isDeadLetters = key.scope.topic.deadLetterSource != nil
+                let standing = isDeadLetters ? change.standing(topics) : change.standing({ _ in topic })
+                if case .early = standing { continue }
+                ready.append(change)
+            }
+            let sorted = ready.sorted(byTopic: { $0.key.scope.topic }, then: { $0.key.precedesInTopic($1.key) })
+            shifts += applyOrHold(sorted, of: peer, topics: topics)
         }
         return shifts
     }

@@ -163,12 +163,6 @@ struct PeerPresence {
     /// back.
     func heldName(_ fingerprint: TopicFingerprint) -> TopicName? { heldNames[fingerprint] }
 
-    /// Returns the presence entries to check again after this topic has changed, sorted by key. These entries were held
-    /// back because they arrived before a topic change that they depend on.
-    func heldChanges(concerning name: TopicName) -> [PresenceChange] {
-        let changes = Set([name, name.governingTopic]).flatMap { held[$0] ?? [:] }
-        return changes.sorted(byTopic: { $0.key.scope.topic }, then: { $0.key.precedesInTopic($1.key) }).map {
-            .set($0.key, $0.value)
-        }
-    }
+    /// The held entries of a topic and of its dead-letter topic.
+    func heldEntries(governedBy name: TopicName) -> [PresenceKey: PresenceEntry] { held[name] ?? [:] }
 }

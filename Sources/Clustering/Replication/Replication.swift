@@ -244,6 +244,8 @@ package struct Replication {
         let registry = turn.ledger.registry
         replicated.update(from: registry)
         noteSilentLanes(in: &turn)
+        let released = presence.advance(topics: turn.ledger.topicEntry)
+        report(released, in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
         // Peers compare their hashes (`digest`) to see whether they have the same records. The hash covers only records
