@@ -79,6 +79,10 @@ package protocol Ledger: AnyObject {
     /// Whether the node is so far above its memory limit that it refuses new messages.
     var isOutOfMemory: Bool { get }
 
+    /// Why the node takes no content or topic changes from clients; nil if it takes them. After a stall, the node may
+    /// not know that a topic has become private.
+    var fenceReason: String? { get }
+
     /// Whether this loop's mailbox is more than a quarter full. A full mailbox makes the node refuse all writes.
     var isMailboxFilling: Bool { get }
 
@@ -166,6 +170,9 @@ extension Ledger {
 
     /// By default, a node has no memory limit.
     package var isOutOfMemory: Bool { false }
+
+    /// By default, a node never stalls.
+    package var fenceReason: String? { nil }
 
     /// By default, a mailbox has no size limit.
     package var isMailboxFilling: Bool { false }

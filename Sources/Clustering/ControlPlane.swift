@@ -100,6 +100,11 @@ package struct ControlPlane {
     /// This method changes nothing. It is `mutating` to keep the compiler from copying the control plane.
     package mutating func hasLanes() -> Bool { replication.hasLanes }
 
+    /// See ``Replication/renewLease(from:at:)``.
+    package mutating func renewLease(from start: MonotonicTime, at now: MonotonicTime) -> MonotonicTime {
+        replication.renewLease(from: start, at: now)
+    }
+
     /// All members including this node, sorted by id.
     package var members: [Member] { membership.members }
 
@@ -270,6 +275,7 @@ package struct ControlPlane {
         } else if member.state.isLiving {
             effects.append(.connect(member.id, at: member.bus))
         }
+        replication.setAway(member.state == .away, for: member.id)
         replication.reachable(member.id, member.state.isLiving, in: &turn)
         effects.append(.memberChanged(member, from: before))
     }

@@ -2,6 +2,7 @@
 answers gossip, and limits the data that waits for the control plane."""
 
 import contextlib
+import re
 
 from bystanders import memory
 from cluster import LIMIT, Cluster, eventually, living
@@ -38,6 +39,28 @@ def refusal(client, method, **attributes):
     return ""
 
 
+def test_a_stalled_node_refuses_writes_until_it_has_caught_up():
+    with Cluster(2) as cluster, live(cluster[0]) as client, live(cluster[1]) as owner:
+        owner.create("t")
+        cluster.await_topic("t")
+
+        def publish():
+            return refusal(client, "publish", topicName="t", message=1, ack="accepted")
+
+        with frozen(control_thread(cluster[0])):
+            # The request fails after 10 s, which is longer than the stalled node's lease.
+            assert "slow node" in refusal(owner, "create-topic", topicName="vault", permission=127 << 7)
+            assert "has stalled" in publish()
+            assert "has stalled" in refusal(client, "create-topic", topicName="vault")
+            assert "has stalled" in refusal(client, "set-topic-permission", topicName="t", permission=127 << 7)
+            assert "has stalled" in refusal(client, "destroy-topic", topicName="t")
+            assert "has stalled" in refusal(client, "request", topicName="t", message=1)
+            assert "has stalled" in refusal(client, "typing", topicName="t")
+            assert "is busy" in refusal(client, "subscribe", topicName="t", presence=True)
+        eventually("the node accepts publishes again", lambda: not publish())
+        assert "TOPIC_EXISTS" in refusal(client, "create-topic", topicName="vault")
+
+
 def test_publishes_are_refused_while_too_many_wait_for_the_control_plane():
     with Cluster(1) as cluster, live(cluster[0], compression=None) as client:
         client.create("t", durability="memory")
@@ -62,7 +85,8 @@ def test_requests_are_refused_while_too_many_wait_for_the_control_plane():
 
         eventually("a request is sent", lambda: "REQUEST_TIMEOUT" in request())
         with frozen(control_thread(cluster[0])):
-            assert any("RATE_LIMIT_EXCEEDED" in request() for _ in range(100))
+            # On a slow machine, the node fences itself before the queue is full.
+            assert any(re.search("RATE_LIMIT_EXCEEDED|has stalled", request()) for _ in range(100))
         eventually("requests are sent again", lambda: "REQUEST_TIMEOUT" in request())
 
 

@@ -87,10 +87,20 @@ extension Shard {
         }
     }
 
+    /// Refuses content that bypasses the ledger, while the node is fenced.
+    private func fenceRefusal(of command: Command) -> Refusal? {
+        switch command {
+        case .request, .setPresence, .typing(_, true, _): context.ledger.fenceReason.map { Refusal.unavailable($0) }
+        default: nil
+        }
+    }
+
     private func perform(_ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
         let reference = request.reference
-        if let refusal = authorizer.admit(request.command, sessionIndex, at: turn.now) {
+        if let refusal = authorizer.admit(request.command, sessionIndex, at: turn.now)
+            ?? fenceRefusal(of: request.command)
+        {
             for _ in 0..<request.command.replyCount { turn.refuse(refusal, connection, reference) }
             return
         }

@@ -101,7 +101,9 @@ final class SubscriptionHandler {
             }
             if command.joinsGroup, let refusal = groups.groupRefusal(filter, command, sessionIndex) { throw refusal }
             if command.responds, let refusal = requests.respondRefusal(filter, sessionIndex) { throw refusal }
-            if context.hasPresenceBacklog(), causesPresenceEvent(command, filter, sessionIndex) {
+            if context.hasPresenceBacklog() || context.ledger.fenceReason != nil,
+                causesPresenceEvent(command, filter, sessionIndex)
+            {
                 throw Refusal.loopIsBehind
             }
             if context.hasControlBacklog(.announcements),

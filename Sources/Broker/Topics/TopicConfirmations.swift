@@ -20,7 +20,8 @@ import Model
 /// waits longer and then fails. Reporting success would be unsafe: the client might publish secrets while the slow peer
 /// still lets others read them. Such a write also waits for unreachable peers, until they are declared dead. A client
 /// can make a peer unreachable for a while, just by keeping it busy. It can even get a peer declared dead by flooding
-/// its gossip port, so the write also waits for dead peers that still send frames.
+/// its gossip port, so the write also waits for dead peers until they have been silent for 8 s. By then, a
+/// stalled peer refuses writes.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.

@@ -67,4 +67,11 @@ package struct InterestAnnouncements {
     package mutating func removeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         unconfirmed.remove(through: version)
     }
+
+    /// Starts a new version with the same filters, which the peers confirm like any other.
+    mutating func incrementVersion() -> Difference {
+        let difference = Difference(base: local.version)
+        local.incrementVersion()
+        return difference
+    }
 }

@@ -45,4 +45,7 @@ struct LocalInterest {
         since.forEachMatch(for: topic) { _, added in oldest = min(oldest ?? added, added) }
         return oldest
     }
+
+    /// Starts a new version with the same filters.
+    mutating func incrementVersion() { version += 1 }
 }

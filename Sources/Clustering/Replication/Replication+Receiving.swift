@@ -136,6 +136,7 @@ extension Replication {
             pullRecords(in: &turn)
         case .absent(let run): skip(run, on: index, in: &turn)
         case .vector(let vector):
+            lanes[index].knownAfterInterest = lanes[index].told.confirmedInterest
             lanes[index].known = vector
             pullRecords(in: &turn)
         case .pull(let origin, let after):

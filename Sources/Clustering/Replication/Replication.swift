@@ -32,6 +32,11 @@ package struct Replication {
     private(set) var departed: Set<NodeID> = []
     private var watch = LaneWatch()
     private var lastAdvance = MonotonicTime.zero
+    /// When the periodic tasks last ran after a long pause.
+    private var lastResume = MonotonicTime.zero
+    private var fence = StallFence()
+    /// The version of this node's interest that was announced after the last stall; 0 if there was no stall.
+    private var interestAfterStall: UInt64 = 0
     /// Incremented when ``livingPeers`` may have changed.
     package internal(set) var peersVersion: UInt64 = 0
     /// Whether the disk accepts records. If not, peers get no flow control credit and must stop sending.
@@ -130,6 +135,51 @@ package struct Replication {
             pulls.end(from: peer)
         }
         confirmAnnouncements(in: &turn)
+    }
+
+    /// Notes whether a peer has announced that it stops.
+    mutating func setAway(_ isAway: Bool, for peer: NodeID) {
+        if let index = index(of: peer) { lanes[index].isAway = isAway }
+    }
+
+    // MARK: Stalls
+
+    /// Notes that a run of the control plane, which began at `start`, has sent its frames. Returns the time from which
+    /// the node must refuse writes, unless this method is called again.
+    package mutating func renewLease(from start: MonotonicTime, at now: MonotonicTime) -> MonotonicTime {
+        let hasPeers = !lanes.isEmpty
+        if fence.renew(from: start, at: now, hasPeers: hasPeers) {
+            // Old vectors may still be on their way. A lane keeps its items in order, so a vector is newer than the
+            // stall if it follows the confirmation of this change.
+            let change = interests.incrementVersion()
+            interestAfterStall = interests.version
+            for index in lanes.indices { lanes[index].told.announce(change) }
+        }
+        return fence.closingTime
+    }
+
+    private mutating func updateFence(in turn: inout ReplicationTurn) {
+        guard fence.isCatchingUp else { return }
+        let held = turn.ledger.vector
+        var needs: [StallFence.Need] = []
+        for lane in lanes {
+            let hasReported = lane.knownAfterInterest >= interestAfterStall
+            let isAhead = lane.known.origins.contains { lane.known[$0, .system] > held[$0, .system] }
+            if hasReported, !isAhead { continue }
+            if lane.isSilent {
+                needs.append(.contact)
+            } else {
+                let canReport = isAccepting && lane.isWritable && !lane.push.isOutdated
+                needs.append(canReport && !hasReported ? .report : .records)
+            }
+        }
+        fence.update(needs: needs, at: turn.now)
+    }
+
+    /// Whether to ask a peer for its vector after a stall. A peer sends its vector when it gets a wrong digest.
+    private func needsVector(on index: LaneIndex) -> Bool {
+        fence.isCatchingUp && lanes[index].told.confirmedInterest >= interestAfterStall
+            && lanes[index].knownAfterInterest < interestAfterStall
     }
 
     // MARK: Records
@@ -240,6 +290,7 @@ package struct Replication {
         // The caller may have woken up only for a short task, such as sending a delayed acknowledgement. If the
         // periodic tasks below are not due yet, skip them.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
+        if turn.now - lastAdvance >= settings.silenceLimit { lastResume = turn.now }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
         replicated.update(from: registry)
@@ -252,7 +303,11 @@ package struct Replication {
         // that are synced to disk. If the disk is stalled, this node may have unsynced records, so a matching hash
         // would mislead the peer. In that case, invert the hash to force a mismatch.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
-        for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
+        for index in lanes.indices {
+            let forcesMismatch = isStalled || needsVector(on: index)
+            advance(index, digest: forcesMismatch ? ~digest : digest, in: &turn)
+        }
+        updateFence(in: &turn)
         watchLanes(in: &turn)
         confirmAnnouncements(in: &turn)
         pulls.expire(after: settings.pullTimeout, at: turn.now)
@@ -275,7 +330,15 @@ package struct Replication {
                 lanes[index].isWritable.toggle()
                 peersVersion += 1
             }
-            let isSilent = lanes[index].silence(at: turn.now) >= settings.silenceLimit
+            let silence = lanes[index].silence(at: turn.now)
+            // After a stall of this node, the peer's frames may still be queued, so its silence proves nothing yet.
+            let hasListened = lanes[index].isGivenUp || turn.now - lastResume >= settings.silenceLimit
+            let limit = lanes[index].isAway ? settings.silenceLimit : StallFence.peerWait
+            if lanes[index].isGivenUp != (hasListened && silence >= limit) {
+                lanes[index].isGivenUp.toggle()
+                peersVersion += 1
+            }
+            let isSilent = silence >= settings.silenceLimit
             guard lanes[index].isSilent != isSilent else { continue }
             lanes[index].isSilent = isSilent
             peersVersion += 1
@@ -404,7 +467,7 @@ package struct Replication {
 
     /// The peers that are considered alive.
     package var livingPeers: LivingPeers {
-        let stillHeard: [NodeID] = lanes.filter { !$0.isSilent && !living.contains($0.peer) }.map { $0.peer }
+        let stillHeard: [NodeID] = lanes.filter { !$0.isGivenUp && !living.contains($0.peer) }.map { $0.peer }
         return LivingPeers(
             runs: lanes.compactMap { $0.isReachable && living.contains($0.peer) ? $0.run : nil },
             unreachable: living.filter { peer in index(of: peer).map { lanes[$0].isSilent } ?? true }.sorted(),

@@ -54,6 +54,9 @@ package final class ControlDriver: Sendable {
     /// Set by ``end()``. Later requests are refused, because a stopped event loop would drop them and leave the caller
     /// waiting forever.
     private let hasEnded = Mutex(false)
+    /// The monotonic time from which the node is fenced, in nanoseconds.
+    private let fenceTime = Atomic<Int64>(.max)
+    private let clock: @Sendable () -> Now
 
     /// ``applyOrPost(_:)`` processes batches of up to this many bytes on the caller's thread (64 KiB).
     package static let directReceiveLimit = 64 << 10
@@ -174,6 +177,7 @@ package final class ControlDriver: Sendable {
         logger: Logger, byteLimit: Int = 64 << 20
     ) {
         self.loop = loop
+        self.clock = clock
         recordByteLimit = byteLimit
         inbox = Mutex(Inbox(at: clock().monotonic, byteLimit: byteLimit))
         core = Mutex(Core(plane: plane, ledger: ledger, clock: clock, logger: logger))
@@ -194,6 +198,12 @@ package final class ControlDriver: Sendable {
 
     /// Whether the loop keeps up with new records. Writes must be refused while it does not.
     var hasRoom: Bool { inbox.withLock { $0.recordBytes } <= recordByteLimit }
+
+    /// Whether the control plane is stalled, or the registry has not caught up since a stall.
+    var isFenced: Bool {
+        let time = fenceTime.load(ordering: .acquiring)
+        return time != .max && clock().monotonic.nanoseconds >= time
+    }
 
     /// Whether too many inputs of this kind wait for the loop.
     func isFull(_ kind: ControlBacklog.Kind) -> Bool { inbox.withLock { $0.backlog.isFull(kind) } }
@@ -404,6 +414,8 @@ package final class ControlDriver: Sendable {
             deadline = core.plane.nextDeadline(after: now)
         }
         perform(core)
+        let end = clock().monotonic
+        fenceTime.store(core.plane.renewLease(from: now, at: end).nanoseconds, ordering: .releasing)
         schedule(deadline, after: now, core)
         updateHasLanes(core)
     }

@@ -41,6 +41,8 @@ final class LogAndControlQueues: RecordQueues {
         return nil
     }
 
+    var isFenced: Bool { readers?.control.isFenced ?? false }
+
     func enqueue(_ batch: [Sequenced]) {
         guard let readers else {
             preconditionFailure("connect must be called before anything is sequenced")

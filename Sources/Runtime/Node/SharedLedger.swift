@@ -8,6 +8,8 @@ import Synchronization
 package protocol RecordQueues: Sendable {
     /// Why writes must be refused because a queue is full; nil if all queues have room.
     var unavailableReason: String? { get }
+    /// Whether the node may have missed confirmed changes to topics, because its control plane has stalled.
+    var isFenced: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
     /// Wakes the log thread and the control plane if queued batches are waiting for them. Call this without holding the
@@ -15,6 +17,11 @@ package protocol RecordQueues: Sendable {
     ///
     /// - Parameter defersLog: pass true to let the log thread sleep until a later call.
     func wakeReaders(defersLog: Bool)
+}
+
+extension RecordQueues {
+    /// Queues without a control plane are never fenced.
+    package var isFenced: Bool { false }
 }
 
 /// An event loop that reads new records from its mailbox. ``FrontPort`` implements this protocol.
@@ -159,10 +166,16 @@ package final class SharedLedger: Sendable {
         return reason ?? queues.unavailableReason
     }
 
-    /// Why the node currently refuses ordinary messages; nil if it accepts them. The reason is either
-    /// ``unavailableReason`` or a lack of memory. A node that lacks memory can still write its internal records.
+    /// See ``Ledger/fenceReason``.
+    var fenceReason: String? {
+        queues.isFenced ? "this node has stalled and must catch up with the cluster: try again soon" : nil
+    }
+
+    /// Why the node currently refuses ordinary messages; nil if it accepts them. The reason is ``unavailableReason``, a
+    /// stall or a lack of memory. In the last two cases, the node can still write its internal records.
     var notAcceptingReason: String? {
-        unavailableReason ?? read { $0.memoryPressure == .critical ? "this node has run out of memory" : nil }
+        if let reason = fenceReason { return reason }
+        return unavailableReason ?? read { $0.memoryPressure == .critical ? "this node has run out of memory" : nil }
     }
 
     /// Why the node cannot delete topics at present; nil if it can. Deletions can be possible even while publishes are
@@ -282,13 +295,22 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
 
+    package var fenceReason: String? { shared.fenceReason }
+
+    /// Writes internal records, such as the progress of consumers. A fenced node accepts them.
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         var results: [Result<Receipt, Refusal>] = []
-        publish(drafts, into: &results)
+        append(drafts, into: &results)
         return results
     }
 
+    /// Writes the messages of clients.
     package func publish(_ drafts: [Draft], into results: inout [Result<Receipt, Refusal>]) {
+        guard let reason = shared.fenceReason else { return append(drafts, into: &results) }
+        results.append(contentsOf: repeatElement(.failure(.unavailable(reason)), count: drafts.count))
+    }
+
+    private func append(_ drafts: [Draft], into results: inout [Result<Receipt, Refusal>]) {
         if let reason = shared.unavailableReason {
             return results.append(contentsOf: repeatElement(.failure(.unavailable(reason)), count: drafts.count))
         }
@@ -398,6 +420,7 @@ package final class LoopLedger: Ledger, Sendable {
         _ name: TopicName,
         _ body: (inout Sequencer, WallTime, inout [Sequenced]) -> Result<TopicDefinition, SequencerRefusal>
     ) -> Result<TopicWrite, Refusal> {
+        if let reason = shared.fenceReason { return .failure(.unavailable(reason)) }
         let now = shared.now
         return shared.sequence(from: loop) { sequencer, batch in
             body(&sequencer, now, &batch)

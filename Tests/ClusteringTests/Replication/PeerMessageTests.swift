@@ -228,7 +228,9 @@ struct PeerMessageTests {
         bench.right.act { $0.reachable(left, false, in: &$1) }
         pass(&bench, from: .milliseconds(125), to: .seconds(5))
         #expect(bench.left.replication.livingPeers.stillHeard == [right])
-        pass(&bench, from: .milliseconds(5_125), to: .seconds(8), losingRight: true, losingLeft: true)
+        pass(&bench, from: .milliseconds(5_125), to: .seconds(12), losingRight: true, losingLeft: true)
+        #expect(bench.left.replication.livingPeers.stillHeard == [right], "a stalled peer needs time to fence itself")
+        pass(&bench, from: .milliseconds(12_125), to: .seconds(14), losingRight: true, losingLeft: true)
         #expect(bench.left.replication.livingPeers.stillHeard.isEmpty)
     }
 

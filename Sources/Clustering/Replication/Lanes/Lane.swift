@@ -25,6 +25,8 @@ struct Lane {
     var digests = DigestComparison()
     /// Which records the peer has, according to its latest report: the position of its newest record in each journal.
     var known = VersionVector()
+    /// The version of this node's interest that the peer had confirmed before it reported `known`.
+    var knownAfterInterest: UInt64 = 0
     /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
     /// Whether the membership protocol considers the peer alive.
@@ -32,6 +34,10 @@ struct Lane {
     /// Whether this connection currently fails to carry frames, in one or both directions. The peer may still count as
     /// alive, because the membership protocol decides that separately.
     var isSilent = false
+    /// Whether the peer has been silent for so long that it is down, cut off or fenced (``StallFence``).
+    var isGivenUp = false
+    /// Whether the peer has announced that it stops.
+    var isAway = false
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
     /// Whether messages between event loops took up the whole previous frame, leaving no room for replicated records.

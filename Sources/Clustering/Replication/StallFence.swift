@@ -1,0 +1,59 @@
+import Model
+
+/// Decides when a node must refuse writes, because its control plane has stalled.
+///
+/// Peers confirm private topics without a dead node once it has been silent for ``peerWait``. That node then has
+/// outdated permissions. So a node accepts writes only while it holds a lease, which is shorter than that wait. Each
+/// run of the control plane renews the lease, even in a network partition. If the lease expires, the node is *fenced*
+/// until its registry has caught up.
+struct StallFence {
+    /// How long a lease lasts. The difference to ``peerWait`` covers the time between two heartbeats.
+    private static let leaseTime = Duration.seconds(6)
+    /// How long a peer must be silent before this node goes on without it. This must be less than the time after which
+    /// an unconfirmed private topic fails (10 s).
+    static let peerWait = Duration.seconds(8)
+    /// How long the node waits for records that may never arrive, for example because a disk is full.
+    private static let fetchLimit = Duration.seconds(300)
+
+    /// What a fenced node still needs from a peer.
+    enum Need {
+        /// The peer is silent.
+        case contact
+        /// The peer can report which records it has, but has not done so since the stall.
+        case report
+        /// Records are missing, or the lane cannot carry any.
+        case records
+    }
+
+    private var leaseEnd = MonotonicTime.distantFuture
+    /// When the stall ended, and when a peer was last worth waiting for; nil unless the node is catching up.
+    private var catchUp: (start: MonotonicTime, lastContact: MonotonicTime)?
+
+    var isCatchingUp: Bool { catchUp != nil }
+
+    /// The time from which writes must be refused.
+    var closingTime: MonotonicTime { isCatchingUp ? MonotonicTime(nanoseconds: .min) : leaseEnd }
+
+    /// Renews the lease after a run of the control plane. Returns whether the old lease had expired.
+    mutating func renew(from start: MonotonicTime, at now: MonotonicTime, hasPeers: Bool) -> Bool {
+        let hasExpired = hasPeers && now >= leaseEnd
+        leaseEnd = hasPeers ? start + Self.leaseTime : .distantFuture
+        if hasExpired { catchUp = (start: now, lastContact: now) }
+        if !hasPeers { catchUp = nil }
+        return hasExpired
+    }
+
+    /// Lifts the fence if the node needs nothing more, or cannot get what it needs.
+    ///
+    /// The wait for a report has no limit. A client can delay the report by flooding a gossip port, and could outlast
+    /// any limit.
+    mutating func update(needs: [Need], at now: MonotonicTime) {
+        guard let current = catchUp else { return }
+        let isFetching = needs.contains(.records) && now - current.start < Self.fetchLimit
+        if isFetching || needs.contains(.report) {
+            catchUp = (start: current.start, lastContact: now)
+        } else if needs.isEmpty || now - current.lastContact >= Self.peerWait {
+            catchUp = nil
+        }
+    }
+}
