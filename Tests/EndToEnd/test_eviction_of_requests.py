@@ -111,7 +111,7 @@ def test_requests_that_wait_for_a_thread_cannot_fill_the_memory():
         assert memory(node, "VmHWM") < (160 + 8 * os.cpu_count()) * MEBIBYTE
 
 
-def test_a_node_that_is_far_above_its_limit_refuses_only_large_pages_of_history(monkeypatch):
+def test_a_node_that_is_far_above_its_limit_refuses_only_large_bodies_and_responses(monkeypatch):
     """The node restarts with too little memory for its topics, so closing connections cannot end the shortage."""
     monkeypatch.setenv("ROOST_LOOPS", "1")
     with Cluster(1, "--limits-memory-bytes", str(1_024 * MEBIBYTE)) as cluster:
@@ -123,9 +123,17 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_pages_of_history(
         small, large = "/api/v1/topics/0/messages", "/api/v1/topics/1/messages"
         for path, size in ((small, 100), (large, 30_000)):
             assert node.call("POST", path, {"message": "x" * size})[0] < 300
+        schedule = {"name": "large", "interval": 86_400_000, "publish": {"topic": "0", "message": "x" * 15_000}}
+        for _ in range(5):
+            assert node.call("POST", "/api/v1/schedules", schedule)[0] == 201
         assert node.stop() == 0
         node.flags[-1] = str(32 * MEBIBYTE)
         node.start()
         status, error = despite_eviction(node, lambda: node.call("GET", large))
         assert status == 503 and "ask for less data" in str(error)
         assert "x" * 100 in str(despite_eviction(node, lambda: node.get(small)))
+        status, error = despite_eviction(node, lambda: node.call("GET", "/api/v1/schedules"))
+        assert status == 503 and "ask for less data" in str(error)
+        for path in ("/api/v1/query", "/api/v1/topics", "/api/v1/schedules", "/api/publish", small):
+            status, error = despite_eviction(node, lambda path=path: node.call("POST", path, {"x": "x" * 1_100}))
+            assert status == 503 and "send less data" in str(error), path

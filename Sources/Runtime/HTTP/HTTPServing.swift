@@ -78,8 +78,10 @@ struct HTTPServing: Sendable {
             // RFC 9110 §9.3.2: HEAD is GET without the body.
             var head = request.head
             if head.method == .head { head.method = .get }
-            let asked = Request(head: head, body: request.body)
+            let body = GuardedBody(body: request.body, memory: memory, channel: context.channel)
+            let asked = Request(head: head, body: RequestBody(asyncSequence: body))
             let response = try await responder.respond(to: asked, context: context)
+            if let refusal = refusalIfUnaffordable(response, to: asked) { return refusal }
             guard response.status == .notFound, response.headers[.contentType] == nil else { return response }
             // The router returns an empty 404 whenever no route matches. If the path exists and only the method is
             // wrong, the status must be 405 instead.
@@ -96,6 +98,21 @@ struct HTTPServing: Sendable {
             logger.error("request failed", metadata: ["error": "\(error)"])
             return .refusal(.internal("the request failed"))
         }
+    }
+
+    private var memory: HandlerGuard { HandlerGuard(limit: settings.memoryLimit) }
+
+    /// Returns an error to send instead of a large response, if the node is short of memory. A small request can have a
+    /// response of megabytes, which nothing counts while it waits for the event loop. Public paths, such as the
+    /// metrics, and backup downloads are exempt.
+    private func refusalIfUnaffordable(_ response: Response, to request: Request) -> Response? {
+        guard let length = response.body.contentLength, length >= EvictionOrder.largeBytes,
+            RequestBudget.counts(request), !memory.allows(length)
+        else { return nil }
+        let omitted = Refusal.internal(
+            "the node is short of memory: the request may have been executed, but its response is left out")
+        let refusal = request.method == .get ? HandlerGuard.shortage : omitted
+        return request.uri.path == "/graphql" ? GraphQLEndpoint.refusal(refusal) : Response.refusal(refusal)
     }
 
     /// Returns a 421 response if the query parameter `node` names another node (RFC 9110 §15.5.20). A load balancer can

@@ -432,6 +432,8 @@ struct RESTEndpoint: Sendable {
     private static func next(_ parts: inout RequestBody.AsyncIterator) async throws(Refusal) -> ByteBuffer? {
         do {
             return try await parts.next()
+        } catch let refusal as Refusal {
+            throw refusal
         } catch {
             throw .invalidMessage("the body is incomplete, or its Content-Length or chunked encoding is wrong")
         }

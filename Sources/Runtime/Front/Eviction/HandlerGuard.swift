@@ -5,9 +5,12 @@ import Broker
 /// A handler is a task on Swift's thread pool. While it waits for a thread, no event loop knows about its memory, and
 /// closing its connection frees nothing. So in a shortage, a handler must not start to wait with a lot of data.
 struct HandlerGuard: Sendable {
-    static var refusal: Reply { .refused(.unavailable("the node is short of memory: try again, or ask for less data")) }
+    static var refusal: Reply { .refused(shortage) }
+    static var shortage: Refusal { .unavailable("the node is short of memory: try again, or ask for less data") }
     /// A handler may always hold less than this many bytes.
     private static let smallBytes = 16 << 10
+    /// A handler may always parse a body of less than this many bytes. Parsing can make it about 16 times larger.
+    private static let smallBodyBytes = 1 << 10
 
     /// The memory limit of the process in bytes; nil if there is none.
     let limit: Int?
@@ -21,6 +24,14 @@ struct HandlerGuard: Sendable {
         guard resident + sockets > level else { return true }
         // Part of the resident memory may be free. Finding that out is slow, so it comes last.
         return resident + sockets <= emergency.ceiling && ProcessHeap.activeBytes() <= level - sockets
+    }
+
+    /// Whether a handler may parse a request's body of this many bytes.
+    func allowsParsing(_ byteCount: Int, isConnected: Bool) -> Bool {
+        guard byteCount >= Self.smallBodyBytes else { return true }
+        // The node may have closed the connection in order to free this body.
+        guard isConnected || byteCount < EvictionOrder.largeBytes else { return false }
+        return allows(max(byteCount, Self.smallBytes))
     }
 
     /// Replaces the results of reads with refusals, unless a handler may hold them. Replies to writes stay.

@@ -1,0 +1,39 @@
+import Broker
+import HummingbirdCore
+import NIOCore
+
+/// A request's body that ends with a ``Refusal`` if the node cannot afford to parse it. Every route gets its body in
+/// this form.
+///
+/// The check comes after the last byte, because many requests can complete at once, long after they began. Until then,
+/// the bytes count towards the memory of their connection.
+struct GuardedBody: AsyncSequence, Sendable {
+    typealias Element = ByteBuffer
+
+    let body: RequestBody
+    let memory: HandlerGuard
+    let channel: any Channel
+
+    func makeAsyncIterator() -> AsyncIterator {
+        AsyncIterator(parts: body.makeAsyncIterator(), memory: memory, channel: channel)
+    }
+
+    /// Counts the bytes of the body while a route reads them.
+    struct AsyncIterator: AsyncIteratorProtocol {
+        var parts: RequestBody.AsyncIterator
+        let memory: HandlerGuard
+        let channel: any Channel
+        var byteCount = 0
+
+        mutating func next() async throws -> ByteBuffer? {
+            if let part = try await parts.next() {
+                byteCount += part.readableBytes
+                return part
+            }
+            guard memory.allowsParsing(byteCount, isConnected: channel.isActive) else {
+                throw Refusal.unavailable("the node is short of memory: try again, or send less data")
+            }
+            return nil
+        }
+    }
+}
