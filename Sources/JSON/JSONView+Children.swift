@@ -37,7 +37,16 @@ extension JSONView {
 
     /// The keys and values of an object in order, including duplicate keys. Empty for other types.
     package func members() -> [(key: String, value: JSONView)] {
-        rawMembers().map { (String(decoding: $0.key, as: UTF8.self).streamSafe, $0.value) }
+        guard kind == .object else { return [] }
+        return walk { walker in
+            var members: [(key: String, value: JSONView)] = []
+            walker.enter()
+            while let member = walker.nextMember() {
+                if members.count == Self.manyMembers { members.reserveCapacity(memberCount) }
+                members.append((String(decoding: key(of: member), as: UTF8.self).streamSafe, part(member.value)))
+            }
+            return members
+        }
     }
 
     /// The keys and values of an object. Throws if a key occurs twice.
@@ -46,13 +55,31 @@ extension JSONView {
     /// - Throws: ``JSONError/duplicateKey(_:offset:)``, or ``JSONError/wrongKind(found:expected:offset:)`` if the value
     ///   is not an object.
     package func uniqueMembers() throws(JSONError) -> [(key: String, value: JSONView)] {
+        try requireUniqueKeys()
+        return members()
+    }
+
+    /// Throws the same errors as ``uniqueMembers()``, but does not collect the members.
+    package func requireUniqueKeys() throws(JSONError) {
         try requireObject()
-        let members = rawMembers()
-        var seen = Set<ArraySlice<UInt8>>(minimumCapacity: members.count)
-        for member in members where !seen.insert(member.key).inserted {
-            throw .duplicateKey(String(decoding: member.key, as: UTF8.self).streamSafe, offset: member.offset)
+        try walk { (walker) throws(JSONError) -> Void in
+            var seen = Set<ArraySlice<UInt8>>(minimumCapacity: 8)
+            walker.enter()
+            while let member = walker.nextMember() {
+                let name = key(of: member)
+                guard seen.insert(name).inserted else {
+                    let shown = String(decoding: name, as: UTF8.self).streamSafe
+                    throw .duplicateKey(shown, offset: member.key.lowerBound - 1)
+                }
+            }
         }
-        return members.map { (String(decoding: $0.key, as: UTF8.self).streamSafe, $0.value) }
+    }
+
+    /// From this many members on, counting the rest is better than growing an array, which doubles the peak memory.
+    private static let manyMembers = 1_024
+
+    private func key(of member: JSONWalker.Member) -> ArraySlice<UInt8> {
+        member.keyIsEscaped ? unescaped(member.key) : text[member.key]
     }
 
     /// Returns the value of the first member named `key`. Returns `nil` if the key is missing or `self` is not an
@@ -106,8 +133,7 @@ extension JSONView {
             var members: [(key: ArraySlice<UInt8>, offset: Int, value: JSONView)] = []
             walker.enter()
             while let member = walker.nextMember() {
-                let key = member.keyIsEscaped ? unescaped(member.key) : text[member.key]
-                members.append((key, member.key.lowerBound - 1, part(member.value)))
+                members.append((key(of: member), member.key.lowerBound - 1, part(member.value)))
             }
             return members
         }

@@ -8,7 +8,7 @@ enum RequestReading {
     static func object(_ body: [UInt8]) throws(Refusal) -> JSONView {
         do {
             let view = try JSONView(parsing: body)
-            _ = try view.uniqueMembers()
+            try view.requireUniqueKeys()
             return view
         } catch {
             throw .invalidMessage("the body must be a JSON object: \(error)")

@@ -33,7 +33,7 @@ struct GraphQLRequest: Sendable {
         }
         if let given = fields[2], !given.isNull {
             guard given.kind == .object else { throw GraphQLError("\"variables\" must be an object") }
-            do throws(JSONError) { _ = try given.uniqueMembers() } catch { throw GraphQLError(error.description) }
+            do throws(JSONError) { try given.requireUniqueKeys() } catch { throw GraphQLError(error.description) }
             variables = given
         } else {
             variables = nil
