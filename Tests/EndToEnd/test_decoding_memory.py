@@ -3,10 +3,12 @@
 from pathlib import Path
 
 import pytest
+from centrifuge.protocol.client_pb2 import Command
 
 from bystanders import MEBIBYTE, memory
 from cluster import LIMIT, Cluster
 from live import connect
+from mqtt import sized
 
 
 def peak_growth(node, exchange, count):
@@ -29,3 +31,18 @@ def test_an_object_with_many_members(method, attribute):
             assert "INVALID_MESSAGE" in socket.recv(LIMIT)
 
         assert peak_growth(cluster[0], exchange, 205_000) < 24 * MEBIBYTE
+
+
+def test_a_centrifugo_filter_with_many_unknown_fields():
+    path = "/connection/websocket?format=protobuf"
+    with Cluster(1) as cluster, connect(cluster[0].url + path, compression=None) as socket:
+        socket.send(sized(Command(id=1, connect={}).SerializeToString()))
+        socket.recv(LIMIT)
+
+        def exchange(count):
+            # The tags mean: 0x2A subscribe, 0x6A its filter, 0x32 a child node, 0x78 an unknown number.
+            nodes = (b"\x32" + sized(b"\x78\x00" * 8_000)) * count
+            socket.send(sized(b"\x08\x02\x2a" + sized(b"\x0a\x01t\x6a" + sized(nodes))))
+            assert b'"cmp" must be' in socket.recv(LIMIT)
+
+        assert peak_growth(cluster[0], exchange, 63) < 14 * MEBIBYTE

@@ -27,7 +27,8 @@ struct CentrifugoToken {
         }
         if let start = try reader.time("nbf"), start > now { throw .authenticationFailed("the token is not valid yet") }
         var subscriptions: [(channel: String, grant: CentrifugoGrant)] = []
-        for (name, options) in try reader.map("subs") { subscriptions.append((name, try CentrifugoGrant(options))) }
+        let grants = try reader.map("subs") { (name, options) throws(Refusal) in (name, try CentrifugoGrant(options)) }
+        for (name, grant) in grants { subscriptions.append((name, grant)) }
         for name in try reader.texts("channels") { subscriptions.append((name, CentrifugoGrant())) }
         return CentrifugoToken(
             claims: claims, user: try reader.text("sub"), channel: try reader.text("channel"), grant: grant,

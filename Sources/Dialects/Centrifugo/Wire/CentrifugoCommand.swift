@@ -40,8 +40,8 @@ struct CentrifugoCommand {
 
         init(_ reader: CentrifugoReader) throws(Refusal) {
             token = try reader.text("token", 1)
-            subscriptions = try reader.map("subs", 3).map { entry throws(Refusal) in
-                (entry.key, try Subscribe(entry.value))
+            subscriptions = try reader.map("subs", 3) { (channel, options) throws(Refusal) in
+                (channel: channel, request: try Subscribe(options))
             }
         }
     }

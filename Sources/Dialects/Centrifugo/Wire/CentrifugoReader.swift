@@ -115,15 +115,29 @@ struct CentrifugoReader {
         return try Self.message(value, name)
     }
 
-    func messages(_ name: String, _ number: UInt64 = 0) throws(Refusal) -> [CentrifugoReader] {
-        try values(name, number).map { value throws(Refusal) in try Self.message(value, name) }
+    /// Converts each message of a list. Only one of their readers exists at a time, because a reader can be 24 times
+    /// larger than its message.
+    func messages<Item>(
+        _ name: String, _ number: UInt64 = 0, convert: (CentrifugoReader) throws(Refusal) -> Item
+    ) throws(Refusal) -> [Item] {
+        var items: [Item] = []
+        for value in try values(name, number) { items.append(try convert(try Self.message(value, name))) }
+        return items
     }
 
-    /// Reads a map field. Each value in the map is a nested Protobuf message or JSON object, and gets its own reader.
-    func map(_ name: String, _ number: UInt64 = 0) throws(Refusal) -> [(key: String, value: CentrifugoReader)] {
-        guard members.isEmpty else { return try message(name)?.nestedMessages() ?? [] }
-        return try messages(name, number).map { entry throws(Refusal) in
-            (try entry.text("key", 1), try Self.message(entry.value("value", 2) ?? .bytes([]), name))
+    /// Converts each entry of a map field, one at a time. Each value is a nested Protobuf message or JSON object.
+    func map<Item>(
+        _ name: String, _ number: UInt64 = 0, convert: (String, CentrifugoReader) throws(Refusal) -> Item
+    ) throws(Refusal) -> [Item] {
+        guard members.isEmpty else {
+            var items: [Item] = []
+            for (key, view) in try message(name)?.members ?? [] {
+                items.append(try convert(key, try Self.message(.json(view), key)))
+            }
+            return items
+        }
+        return try messages(name, number) { (entry) throws(Refusal) -> Item in
+            try convert(try entry.text("key", 1), try Self.message(entry.value("value", 2) ?? .bytes([]), name))
         }
     }
 

@@ -18,8 +18,9 @@ struct CentrifugoTagFilter {
         guard nodeCount <= Self.nodeLimit, depth <= Self.depthLimit else {
             throw .invalidMessage("a filter may have at most \(Self.nodeLimit) nodes and \(Self.depthLimit) levels")
         }
-        var children: [HeaderCondition] = []
-        for child in try node.messages("nodes", 6) { children.append(try condition(child, depth: depth + 1)) }
+        let children = try node.messages("nodes", 6) { (child) throws(Refusal) -> HeaderCondition in
+            try condition(child, depth: depth + 1)
+        }
         switch (try node.text("op", 1), children.count) {
         case ("", 0): return try Self.comparison(node)
         case ("and", 1...): return .all(children)
