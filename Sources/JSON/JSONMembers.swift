@@ -131,7 +131,8 @@ extension JSONView {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(range.count + 8)
         appendMeaning(to: &bytes)
-        return bytes
+        // Callers keep the result and count only its length. Drop the spare capacity, which whitespace can make huge.
+        return bytes.withUnsafeBufferPointer { [UInt8]($0) }
     }
 
     private func appendMeaning(to bytes: inout [UInt8]) {

@@ -152,6 +152,13 @@ struct ViewTests {
         #expect(!isFound)
     }
 
+    @Test("keeps no memory for the whitespace of a normalized value")
+    func paddedValue() throws {
+        let blanks = String(repeating: " ", count: 4_000)
+        let form = try json("[\(blanks)]").canonicalForm
+        #expect(form.capacity < 64)
+    }
+
     @Test("normalizes a member only once, and only to compare it with a value of the same shape")
     func normalizing() throws {
         var members = JSONMembers(of: try json(#"{"a":[[1,1,1,1]]}"#))
