@@ -53,7 +53,7 @@ final class Bench {
     init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger(),
         receiversPerStep: Int = .max, hasMemory: @escaping (Int) -> Bool = { _ in true },
-        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil
     ) {
         self.ledger = ledger
         var heads: [TopicName: Cursor] = [:]
@@ -65,7 +65,7 @@ final class Bench {
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep,
             fence: fence, hasMemory: hasMemory,
-            groupInboxPositions: groupInboxPositions)
+            groupInboxPositions: groupInboxPositions, growthMeter: growthMeter)
     }
 
     /// The number of instructions that the shard has executed since counting began; nil if they are not counted.

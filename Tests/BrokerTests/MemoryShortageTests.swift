@@ -4,10 +4,16 @@ import Testing
 
 @Suite("A shard on a node that is short of memory")
 struct MemoryShortageTests {
-    private final class Memory {
+    private final class Memory: GrowthMeter {
         var isShort = false
         /// The most bytes that the node can spare at once, even if it is not short of memory.
         var spareBytes = Int.max
+        /// Whether each step of work takes more memory than the node can spare.
+        var areStepsTooLarge = false
+
+        func beginStep() -> Int { 0 }
+        func endStep(_ mark: Int) -> Bool { !areStepsTooLarge }
+        func endSharedStep(_ mark: Int) {}
     }
 
     private let memory = Memory()
@@ -15,12 +21,32 @@ struct MemoryShortageTests {
     private let client: ConnectionID
 
     init() {
-        bench = Bench(hasMemory: { [memory] bytes in !memory.isShort && bytes <= memory.spareBytes })
+        bench = Bench(
+            hasMemory: { [memory] bytes in !memory.isShort && bytes <= memory.spareBytes }, growthMeter: memory)
         client = bench.open(0)
         bench.create("old")
         bench.send(.follow("old", "t/#"), from: client)
         bench.runUntilIdle()
         _ = bench.lines(client)
+    }
+
+    @Test("evicts a connection whose request took too much memory, and refuses the rest of its batch")
+    func evictsAfterLargeStep() {
+        memory.areStepsTooLarge = true
+        let ping = Request(reference: RequestReference(id: nil, method: "ping"), command: .ping)
+        let requests = [(connection: client, request: ping), (connection: client, request: ping)]
+        bench.run { shard, effects in _ = shard.execute(requests, at: bench.now, into: &effects) }
+        #expect(bench.closes == ["evicted"])
+        #expect(bench.lines(client).last?.contains("short of memory") == true)
+    }
+
+    @Test("evicts nobody for the memory that deleting a topic takes")
+    func deletesTopics() {
+        let admin = bench.open(1, Principal(user: "root", roles: ["admin"]))
+        memory.areStepsTooLarge = true
+        bench.send(.destroyTopic(topic("old")), from: admin)
+        bench.runUntilIdle()
+        #expect(bench.closes.isEmpty)
     }
 
     @Test("refuses new subscriptions until there is memory again, and keeps the existing ones")

@@ -111,7 +111,7 @@ def test_requests_that_wait_for_a_thread_cannot_fill_the_memory():
         assert memory(node, "VmHWM") < (160 + 8 * os.cpu_count()) * MEBIBYTE
 
 
-def test_a_node_that_is_far_above_its_limit_refuses_only_large_bodies_and_responses(monkeypatch):
+def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypatch):
     """The node restarts with too little memory for its topics, so closing connections cannot end the shortage."""
     monkeypatch.setenv("ROOST_LOOPS", "1")
     with Cluster(1, "--limits-memory-bytes", str(1_024 * MEBIBYTE)) as cluster:
@@ -137,3 +137,10 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_bodies_and_respon
         for path in ("/api/v1/query", "/api/v1/topics", "/api/v1/schedules", "/api/publish", small):
             status, error = despite_eviction(node, lambda path=path: node.call("POST", path, {"x": "x" * 1_100}))
             assert status == 503 and "send less data" in str(error), path
+        # No handler estimates the memory of a list of topics. The event loop measures it.
+        is_closed = pytest.raises((AssertionError, ConnectionError), match="0x88|closed|Errno")
+        with contextlib.closing(Wire(node)) as wire, is_closed:
+            for _ in range(30):
+                wire.say("list-topic", id="list", limit=1_000)
+                wire.answer("list")
+        assert despite_eviction(node, lambda: node.call("DELETE", "/api/v1/topics/1"))[0] < 300

@@ -227,7 +227,9 @@ final class Deliverer: RecordDeliverer {
     /// Delivers `batch`, the records taken from the mailbox. `sequence` is the log's last local sequence number at the
     /// time when they were taken. Returns false if some records are still undelivered.
     private func deliverMailbox(_ batch: [Sequenced], through sequence: UInt64, _ turn: inout Turn) -> Bool {
+        let mark = context.beginStep()
         startDelivery(of: batch, &turn)
+        context.endStep(mark, of: nil, &turn)
         guard !isBehind else { return false }
         context.topics.deliveredThrough = max(context.topics.deliveredThrough, sequence)
         return true

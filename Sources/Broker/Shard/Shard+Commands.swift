@@ -28,6 +28,7 @@ extension Shard {
         var publishes = publisher.beginBatch()
         var count = 0
         var hasToken = false
+        var evicted: ConnectionID?
         // Access each request by index, to avoid copying it. Most requests are publishes that can run at once, and
         // copying one would take as long as checking it.
         for index in requests.indices {
@@ -64,8 +65,12 @@ extension Shard {
             chargeRequest(of: connection, &turn)
             if case .publish(let publish) = request.command {
                 publisher.stage(publish, to: nil, request.reference, sessionIndex, &publishes, &turn)
+            } else if connection == evicted {
+                for _ in 0..<command.replyCount { turn.refuse(.shortOfMemory, connection, request.reference) }
             } else {
+                let mark = context.beginStep()
                 perform(request, sessionIndex, &turn)
+                if !context.endStep(mark, of: command.managesTopic ? nil : connection, &turn) { evicted = connection }
             }
         }
         publisher.endBatch(&publishes, &turn)
@@ -198,7 +203,10 @@ extension Shard {
         case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &turn)
         case .ackTimedOut(let id, let connection, let session):
             groupMembers.ackTimedOut(id, connection, session: session, &turn)
-        case .directory(let message): consumerHandler.route(message, &turn)
+        case .directory(let message):
+            let mark = context.beginStep()
+            consumerHandler.route(message, &turn)
+            context.endStep(mark, of: owner(of: message), &turn)
         case .consumer(let message): consumerHandler.route(message, &turn)
         case .numbering(let message): numbering.route(message, &turn)
         case .instruction(let instruction): sessionHandler.distribute(instruction, &turn)
@@ -212,6 +220,14 @@ extension Shard {
         case .trace(let order): monitoring.watch(order, &turn)
         case .traced(let report): monitoring.collectTrace(report, &turn)
         case .users(let list): monitoring.noteUsers(list)
+        }
+    }
+
+    /// The connection that is responsible for the memory that a message makes the shard allocate.
+    private func owner(of message: DirectoryMessage) -> ConnectionID? {
+        switch message {
+        case .granted(let id, _, _), .saved(let id, _): consumers[id]?.connection
+        default: nil
         }
     }
 
@@ -261,6 +277,14 @@ extension Shard {
 }
 
 extension Command {
+    /// Whether the command only creates, changes or deletes a topic. Closing its connection would free no memory.
+    fileprivate var managesTopic: Bool {
+        switch self {
+        case .createTopic, .changeTopic, .destroyTopic: true
+        default: false
+        }
+    }
+
     /// How many replies the command gets.
     package var replyCount: Int {
         switch self {

@@ -102,6 +102,7 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = context.sessions.index(of: connection), context.sessions[sessionIndex].isCongested
         else { return }
+        let mark = context.beginStep()
         context.sessions[sessionIndex].isCongested = false
         requests.drained(connection)
         if let consumer = consumers[connection] { consumerSender.serve(consumer, &turn) }
@@ -109,6 +110,7 @@ extension Shard {
         topicWorker.resumeTopicWork(of: connection, &turn)
         queries.drained(connection, &turn)
         monitoring.drained(connection, &turn)
+        context.endStep(mark, of: connection, &turn)
     }
 
     /// Applies a new access policy. If a session may no longer read a topic, it stops receiving the topic's messages
@@ -140,7 +142,15 @@ extension Shard {
     package func advance(to now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
+        var hasEvicted = false
         for deadline in turn.removeDue() {
+            let client = owner(of: deadline)
+            // An evicted connection frees its memory only after this call, so the other connections must wait.
+            if hasEvicted, client != nil {
+                turn.schedule(deadline, at: now.monotonic + TopicWork.pause)
+                continue
+            }
+            let mark = context.beginStep()
             switch deadline {
             case .acknowledgements: acknowledger.expire(&turn, abandon: subscriptionLifecycle.abandon)
             case .cursorNotice(let connection, let topic): feeds.noticeIsDue(connection, topic, &turn)
@@ -182,6 +192,16 @@ extension Shard {
             case .traceOrders: monitoring.endExpiredOrders(&turn)
             case .receipts: monitoring.receiptsAreDue(&turn)
             }
+            if !context.endStep(mark, of: client, &turn) { hasEvicted = true }
+        }
+    }
+
+    /// The connection whose work a deadline continues. Returns nil for shared work, and for timeouts of a session.
+    private func owner(of deadline: Deadline) -> ConnectionID? {
+        switch deadline {
+        case .listing(let connection), .queuedQueries(let connection): connection
+        case .consumer(let id, _): consumers[id]?.connection
+        default: nil
         }
     }
 

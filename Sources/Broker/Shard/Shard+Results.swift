@@ -6,6 +6,7 @@ extension Shard {
     package func page(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, at now: Now, into effects: inout [ShardEffect]
     ) {
+        let reader = self.connection(awaiting: id)
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         // The read may have returned records that the live subscribers have not received yet. Deliver those records to
@@ -14,6 +15,8 @@ extension Shard {
             context.deliverPending(&turn)
         }
         let result = result.map(\.withNumberedMessages)
+        let mark = context.beginStep()
+        defer { context.endStep(mark, of: reader, &turn) }
         switch turn.removePendingRead(of: id) {
         case nil, .describe, .presence, .cluster, .figures, .followedFigures, .trace: return
         case .group(let key): groups.pageRead(id, key, result, &turn)

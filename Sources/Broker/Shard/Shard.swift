@@ -59,13 +59,14 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     ///   - hasPresenceBacklog: returns whether too many presence events wait for an event loop or the control plane.
     ///   - hasControlBacklog: returns whether too much of this traffic waits for the control plane.
     ///   - groupInboxPositions: returns this event loop's ``GroupInbox/positions``.
+    ///   - growthMeter: finds the connections that take more memory than the node can spare.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max, fence: DeliveryFence = DeliveryFence(),
         hasMemory: @escaping (Int) -> Bool = { _ in true }, hasPresenceBacklog: @escaping () -> Bool = { false },
         hasControlBacklog: @escaping (ControlTraffic) -> Bool = { _ in false },
-        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil
     ) {
         precondition(settings.reads.perConnection > 0, "a connection must be able to catch up")
         precondition(
@@ -75,7 +76,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         context = ShardContext(
             settings: settings, access: access, ledger: ledger, location: location, topics: topics, heads: heads,
             deliveredThrough: deliveredThrough, hasMemory: hasMemory, hasPresenceBacklog: hasPresenceBacklog,
-            hasControlBacklog: hasControlBacklog, groupInboxPositions: groupInboxPositions)
+            hasControlBacklog: hasControlBacklog, groupInboxPositions: groupInboxPositions, growthMeter: growthMeter)
         consumers = Consumers()
         let topicWork = TopicWork(topicsPerTurn: settings.topics.perTurn)
         authorizer = Authorizer(context: context)

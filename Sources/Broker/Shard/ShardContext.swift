@@ -29,6 +29,8 @@ package final class ShardContext {
     let ledger: any Ledger
     /// Returns whether the node can spare this many bytes for subscriptions.
     let hasMemory: (Int) -> Bool
+    /// Measures the memory that the work for each connection takes; nil for no measuring.
+    let growthMeter: (any GrowthMeter)?
     /// Returns true if an event loop or the control plane has too many presence events in its queue. Clients may
     /// then leave topics and groups, but may not join them or change their presence.
     let hasPresenceBacklog: () -> Bool
@@ -55,9 +57,10 @@ package final class ShardContext {
         deliveredThrough: UInt64 = 0, hasMemory: @escaping (Int) -> Bool = { _ in true },
         hasPresenceBacklog: @escaping () -> Bool = { false },
         hasControlBacklog: @escaping (ControlTraffic) -> Bool = { _ in false },
-        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil
     ) {
         self.hasMemory = hasMemory
+        self.growthMeter = growthMeter
         self.hasPresenceBacklog = hasPresenceBacklog
         self.hasControlBacklog = hasControlBacklog
         self.groupInboxPositions = groupInboxPositions
@@ -180,11 +183,19 @@ package final class ShardContext {
 
     /// Delivers waiting records, up to the work limit of one delivery step. This can change any topic, subscription or
     /// consumer. Does nothing if a delivery is already in progress.
-    func deliverPending(_ turn: inout Turn) { recordDeliverer?.deliverPending(&turn) }
+    func deliverPending(_ turn: inout Turn) {
+        let mark = beginStep()
+        recordDeliverer?.deliverPending(&turn)
+        endStep(mark, of: nil, &turn)
+    }
 
     /// Delivers pending records now, so that an urgent request can run. If the backlog is long, some records may remain
     /// undelivered.
-    func deliverUrgently(_ turn: inout Turn) { recordDeliverer?.deliverUrgently(&turn) }
+    func deliverUrgently(_ turn: inout Turn) {
+        let mark = beginStep()
+        recordDeliverer?.deliverUrgently(&turn)
+        endStep(mark, of: nil, &turn)
+    }
 
     /// Returns how many presence entries count towards this event loop's limit when `user` wants to add one. Each topic
     /// member, responder and group member has one entry.

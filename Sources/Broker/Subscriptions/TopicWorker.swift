@@ -105,6 +105,8 @@ final class TopicWorker {
     }
 
     private func work(on job: TopicWork.Job, of connection: ConnectionID, _ turn: inout Turn) {
+        let mark = context.beginStep()
+        defer { context.endStep(mark, of: connection, &turn) }
         var rest: TopicWork.Job? = job
         while let job = rest, let sessionIndex = context.sessions.index(of: connection) {
             if topicWork.hasTooManyUnreadTopics(connection), startsWildcard(job) {

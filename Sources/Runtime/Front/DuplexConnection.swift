@@ -98,6 +98,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func receive(_ bytes: UnsafeRawBufferPointer) {
         guard stage != .closed else { return }
+        let mark = loop.heapMeter.beginStep()
+        defer { loop.endStep(mark, of: connection) }
         defer { loop.checkMemory(afterReadingFrom: self, holding: input.heldBytes + decoderBytes) }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
@@ -126,6 +128,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Does one step of the postponed work. Call ``endTurn()`` next.
     func runTurn() {
+        let mark = loop.heapMeter.beginStep()
+        defer { loop.endStep(mark, of: connection) }
         switch input.nextStep(on: status) {
         case .submitRequests:
             runNextPostponed(mayPostpone: true)
@@ -299,6 +303,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64, mayPostpone: Bool
     ) {
         let requests = transport == nil ? droppingConsumerOpenings(from: requests) : requests
+        // Submitting also delivers other clients' messages. The requests and their replies are measured separately.
+        let mark = loop.heapMeter.beginStep()
+        defer { loop.heapMeter.endSharedStep(mark) }
         let replyBytes = loop.queuedReplies.bytes
         if mayPostpone {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
@@ -456,7 +463,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         return hasWork
     }
 
-    override func performDueSteps() { performUnrequested(dialect.stepsWhenDue()) }
+    override func performDueSteps() {
+        let mark = loop.heapMeter.beginStep()
+        defer { loop.endStep(mark, of: connection) }
+        performUnrequested(dialect.stepsWhenDue())
+    }
 
     override var branchConnections: [ConnectionID] { branches?.connections ?? [] }
 

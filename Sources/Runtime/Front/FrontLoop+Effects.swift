@@ -99,6 +99,8 @@ extension FrontLoop {
     }
 
     private func reply(_ connection: ConnectionID, _ reference: RequestReference, _ reply: Reply) {
+        let mark = heapMeter.beginStep()
+        defer { endStep(mark, of: connection) }
         switch sessions.owner(of: connection) {
         case .client(let client):
             if case .authenticated = reply { updateBranches(of: connection) }

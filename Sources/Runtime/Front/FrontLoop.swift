@@ -31,6 +31,7 @@ package final class FrontLoop {
     let encoder: MessageEncoder
     /// Watches the node's memory while this loop reads and writes; nil if the node has no memory limit.
     var bufferGuard: BufferGuard?
+    let heapMeter: HeapMeter
     /// Watches the node's memory while this loop sends; nil if the node has no memory limit.
     var sendGuard: SendGuard?
     var hub = Hub()
@@ -77,6 +78,8 @@ package final class FrontLoop {
     /// Whether ``deliver()`` is running.
     private var isDelivering = false
     private var waitingInputs: WaitingInputs
+    /// See ``pauseResults()``. If true, a delivery is scheduled, which ends the pause.
+    private var areResultsPaused = false
     /// The number of wildcard subscriptions that this loop last reported to the ledger.
     private var reportedWildcardCount = 0
     private var polling = MailboxPolling()
@@ -118,6 +121,8 @@ package final class FrontLoop {
         bufferGuard = settings.memoryLimit.map { limit in
             BufferGuard(limit: limit) { ProcessHeap.activeBytes().addingWithSaturation(SocketMemory.lastTotal) }
         }
+        heapMeter = HeapMeter(
+            counters: ProcessHeap.threadCounters(), canSpare: { [port] in port.confined?.canSpare($0) ?? true })
         peerMessages = LoopPeerMessages(queueBytes: settings.queueBytes)
         queries = LoopQueries(queueBytes: settings.queueBytes)
         waitingInputs = WaitingInputs(byteLimit: settings.queueBytes)
@@ -131,7 +136,10 @@ package final class FrontLoop {
             hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true },
             hasPresenceBacklog: { services.hasPresenceBacklog },
             hasControlBacklog: { services.hasControlBacklog(of: $0) },
-            groupInboxPositions: { [port] in port.confined?.peerMessages.groupInboxPositions ?? 0..<0 })
+            groupInboxPositions: { [port] in port.confined?.peerMessages.groupInboxPositions ?? 0..<0 },
+            growthMeter: heapMeter)
+        // Loading the topics must not begin an emergency: an admin may have restarted the node to delete some.
+        _ = heapMeter.isMeasurementDue()
     }
 
     /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
@@ -386,7 +394,19 @@ package final class FrontLoop {
         }
     }
 
+    /// Makes the results and messages from other threads wait in ``WaitingInputs`` until the next delivery. It is safe
+    /// to call this method while the shard is running.
+    ///
+    /// Thousands of them can be queued as tasks, and each may allocate much. Without the pause, all would run before
+    /// the loop answers the ``MemoryGuard`` or ends an evicted session.
+    func pauseResults() {
+        guard !isStopping else { return }
+        areResultsPaused = true
+        scheduleDelivery(afterPause: true)
+    }
+
     private func continueDelivery() {
+        areResultsPaused = false
         isDeliveryDue = false
         deliver()
     }
@@ -409,7 +429,7 @@ package final class FrontLoop {
             shard.deliverStep(takingAtMost: DeliveryTurn.slice, at: settings.clock(), into: &effects)
             executeEffects()
         }
-        if waitingInputs.isEmpty, shard.deliveredThrough >= sequence { return input() }
+        if waitingInputs.isEmpty, shard.deliveredThrough >= sequence, !areResultsPaused { return input() }
         waitingInputs.append(needing: sequence, bytes: bytes, hasOwnLimit: hasOwnLimit, input)
         shard.holdRecords(after: waitingInputs.nextSequence)
         if !isDeliveryDue { deliver() }
@@ -518,6 +538,7 @@ package final class FrontLoop {
             }
         } while !effects.isEmpty
         isExecuting = false
+        measureIfHeapHasGrown()
         if shard.wildcardCount != reportedWildcardCount {
             reportedWildcardCount = shard.wildcardCount
             ledger.setWildcardCount(reportedWildcardCount)

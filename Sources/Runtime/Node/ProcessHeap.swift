@@ -38,6 +38,16 @@ package enum ProcessHeap {
         return read(Int.self, from: "stats.active") ?? .max
     }
 
+    /// The allocator's counters for the calling thread. They are valid until the thread ends.
+    ///
+    /// Returns nil if jemalloc was built without statistics. If another allocator serves `malloc`, they never change.
+    static func threadCounters() -> HeapMeter.Counters? {
+        guard let allocated = UnsafePointer<UInt64>(bitPattern: read(UInt.self, from: "thread.allocatedp") ?? 0),
+            let freed = UnsafePointer<UInt64>(bitPattern: read(UInt.self, from: "thread.deallocatedp") ?? 0)
+        else { return nil }
+        return (allocated, freed)
+    }
+
     /// Returns all free pages to the operating system now.
     package static func releaseFreePages() { mallctl("arena.\(MALLCTL_ARENAS_ALL).purge", nil, nil, nil, 0) }
 

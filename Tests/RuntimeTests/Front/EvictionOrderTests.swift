@@ -76,6 +76,19 @@ struct EvictionOrderTests {
         #expect(answers == [false, false, true, false])
     }
 
+    @Test("allows no large step in a critical emergency, and no huge step after it", arguments: [3_700, 3_900])
+    func largeSteps(used: Int) {
+        var bufferGuard = BufferGuard(limit: 3_200)
+        let later = MonotonicTime.zero + .seconds(60)
+        _ = bufferGuard.isInEmergency(afterBuffering: BufferGuard.measuringInterval, at: .zero) { used }
+        let answers = [
+            bufferGuard.canSpare(100_000, at: .zero), bufferGuard.canSpare(100_000, at: later),
+            bufferGuard.canSpare(3_000_000, at: later),
+        ]
+        let expected: [Bool] = used == 3_700 ? [true, true, true] : [false, true, false]
+        #expect(answers == expected)
+    }
+
     @Test("extends an emergency for ten seconds while its resident memory is above five quarters of its limit")
     func emergenciesAboveTheCeiling() {
         func isCritical(resident: Int, heap: Int) -> [Bool] {

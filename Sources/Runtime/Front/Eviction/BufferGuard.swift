@@ -13,6 +13,9 @@ import Model
 /// thousands of connections can make them at once. It closes the connections whose input piles up, and the broker
 /// refuses new subscriptions.
 ///
+/// Estimates can be far too low. So the loop also measures whenever it has really allocated much (``HeapMeter``), and
+/// in a critical shortage it closes the connection for which it did so.
+///
 /// An emergency normally ends after a second, and the next one begins only after more growth. A long flood could use
 /// these gaps to raise the memory step by step. So while the resident memory is above ``MemoryEmergency/ceiling``, an
 /// emergency is critical and each measurement extends it, for up to ten seconds.
@@ -27,6 +30,9 @@ package struct BufferGuard {
     private static let extensionLimit: Duration = .seconds(10)
     /// Measuring the heap is slow, so a measurement is reused for this long, unless the resident memory changes.
     private static let heapInterval: Duration = .milliseconds(100)
+    /// While the memory stays at the critical level, no step of work may take this many bytes, even between two
+    /// emergencies. Smaller steps are allowed then, so that clients can still read from a node that is full of topics.
+    private static let hugeStepBytes = 2 << 20
 
     private let heapInUse: () -> Int
     private var nextHeapMeasurement = MonotonicTime.zero
@@ -44,6 +50,8 @@ package struct BufferGuard {
     /// Whether the memory shortage was critical at the last measurement. This value is valid only during a
     /// ``MemoryEmergency``.
     package private(set) var isCritical = false
+    /// The memory in use at the last measurement, in bytes.
+    private(set) var lastUsed = 0
 
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
@@ -67,6 +75,7 @@ package struct BufferGuard {
             unmeasuredBytes = 0
             let resident = measure()
             let used = usedBytes(resident: resident, at: now())
+            lastUsed = used
             let isAboveCeiling = resident > emergency.ceiling
             let isNew = emergency.isReached(at: used)
             if isNew { extensionEnd = now() + Self.extensionLimit }
@@ -75,6 +84,13 @@ package struct BufferGuard {
             isCritical = used > emergency.criticalLevel || isAboveCeiling
         }
         return emergencyEnd > .zero && now() < emergencyEnd
+    }
+
+    /// Returns whether a connection may keep the `byteCount` bytes that one large step of its work took. The answer is
+    /// based on the last measurement.
+    package func canSpare(_ byteCount: Int, at now: MonotonicTime) -> Bool {
+        if isCritical, now < emergencyEnd { return false }
+        return byteCount < Self.hugeStepBytes || lastUsed <= emergency.criticalLevel
     }
 
     /// Estimates the memory in use. Free memory that the allocator has not returned to the system does not count.

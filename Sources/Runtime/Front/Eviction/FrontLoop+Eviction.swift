@@ -177,8 +177,29 @@ extension FrontLoop {
         return false
     }
 
-    /// Evicts a session's connection at the broker's request. The client's output stops now. The socket is closed in a
-    /// later task, because the broker's remaining effects may still refer to the session.
+    /// Returns whether a connection may keep the memory that one large step of its work took. See ``HeapMeter``.
+    func canSpare(_ byteCount: Int) -> Bool {
+        _ = isInEmergency(afterBuffering: byteCount)
+        guard bufferGuard?.canSpare(byteCount, at: settings.clock().monotonic) == false else { return true }
+        warn(.memoryEmergency)
+        pauseResults()
+        return false
+    }
+
+    /// Ends a step of a connection's work (``GrowthMeter``). Evicts the connection if the step took too much memory.
+    func endStep(_ mark: Int, of connection: ConnectionID?) {
+        if !heapMeter.endStep(mark), let connection { evictSoon(connection) }
+    }
+
+    /// Measures the node's memory if this loop has allocated much since the last time.
+    func measureIfHeapHasGrown() {
+        guard heapMeter.isMeasurementDue() else { return }
+        _ = updateBufferGuard(afterBuffering: BufferGuard.measuringInterval)
+        if let limit = settings.memoryLimit, let used = bufferGuard?.lastUsed, used > limit { pauseResults() }
+    }
+
+    /// Evicts a session's connection in the middle of its work. The client's output stops now. The socket is closed in
+    /// a later task, because the broker's remaining effects may still refer to the session.
     func evictSoon(_ connection: ConnectionID) {
         let client: ClientConnection? =
             switch sessions.owner(of: connection) {
@@ -197,6 +218,12 @@ extension FrontLoop {
     }
 
     private func isInEmergency(afterBuffering byteCount: Int) -> Bool {
+        measureIfHeapHasGrown()
+        return updateBufferGuard(afterBuffering: byteCount)
+    }
+
+    /// Returns whether the node is in a ``MemoryEmergency``.
+    private func updateBufferGuard(afterBuffering byteCount: Int) -> Bool {
         let isReached = bufferGuard?.isInEmergency(afterBuffering: byteCount, at: settings.clock().monotonic) {
             Int(clamping: ProcessUsage.memory) + SocketMemory.lastTotal
         }

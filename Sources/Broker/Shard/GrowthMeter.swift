@@ -1,0 +1,33 @@
+/// Measures how much the heap really grows during a *step*: one piece of work, such as a request or a timer.
+///
+/// Steps can be nested. The growth of an inner step does not count for the outer one. A meter must not call the shard.
+package protocol GrowthMeter: AnyObject {
+    /// Begins a step. Pass the result to the method that ends it.
+    func beginStep() -> Int
+
+    /// Ends a step that served one connection. Returns false if the node cannot spare the memory that the step took.
+    /// The caller must then close the connection.
+    func endStep(_ mark: Int) -> Bool
+
+    /// Ends a step for which no single connection is responsible, such as delivering a message to all subscribers.
+    func endSharedStep(_ mark: Int)
+}
+
+extension ShardContext {
+    /// See ``GrowthMeter/beginStep()``.
+    func beginStep() -> Int { growthMeter?.beginStep() ?? 0 }
+
+    /// Ends a step. If the node cannot spare the memory that the step took, evicts the connection and returns false.
+    ///
+    /// - Parameter connection: nil if no single connection is responsible for the step.
+    @discardableResult func endStep(_ mark: Int, of connection: ConnectionID?, _ turn: inout Turn) -> Bool {
+        guard let growthMeter else { return true }
+        guard let connection else {
+            growthMeter.endSharedStep(mark)
+            return true
+        }
+        if growthMeter.endStep(mark) { return true }
+        turn.emit(.evict(connection))
+        return false
+    }
+}
