@@ -89,6 +89,19 @@ struct EvictionOrderTests {
         #expect(answers == expected)
     }
 
+    @Test("spares nothing above five quarters of its limit, until the memory shrinks")
+    func exhaustion() {
+        var bufferGuard = BufferGuard(limit: 3_200)
+        _ = bufferGuard.isInEmergency(afterBuffering: BufferGuard.measuringInterval, at: .zero) { 4_001 }
+        var answers: [Bool] = []
+        for (second, used) in [(60, 4_001), (61, 3_900)] {
+            let now = MonotonicTime.zero + .seconds(second)
+            _ = bufferGuard.isInEmergency(afterBuffering: 1, at: now) { used }
+            answers.append(bufferGuard.canSpare(100_000, at: now))
+        }
+        #expect(answers == [false, true])
+    }
+
     @Test("extends an emergency for ten seconds while its resident memory is above five quarters of its limit")
     func emergenciesAboveTheCeiling() {
         func isCritical(resident: Int, heap: Int) -> [Bool] {

@@ -53,6 +53,11 @@ package struct BufferGuard {
     /// The memory in use at the last measurement, in bytes.
     private(set) var lastUsed = 0
 
+    /// Whether the memory in use was above ``MemoryEmergency/ceiling`` at the last measurement. Unlike an emergency,
+    /// this state has no time limit, so a patient client cannot wait for its end. Meanwhile, the guard repeats the
+    /// measurement even if nothing grows.
+    package var isExhausted: Bool { lastUsed > emergency.ceiling }
+
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
     ///   - heapInUse: returns the number of bytes allocated on the heap. If you omit it, the guard assumes that all of
@@ -71,7 +76,7 @@ package struct BufferGuard {
         afterBuffering byteCount: Int, at now: @autoclosure () -> MonotonicTime, measure: () -> Int
     ) -> Bool {
         unmeasuredBytes += byteCount
-        if unmeasuredBytes >= Self.measuringInterval {
+        if unmeasuredBytes >= Self.measuringInterval || (isExhausted && now() >= nextHeapMeasurement) {
             unmeasuredBytes = 0
             let resident = measure()
             let used = usedBytes(resident: resident, at: now())
@@ -89,7 +94,7 @@ package struct BufferGuard {
     /// Returns whether a connection may keep the `byteCount` bytes that one large step of its work took. The answer is
     /// based on the last measurement.
     package func canSpare(_ byteCount: Int, at now: MonotonicTime) -> Bool {
-        if isCritical, now < emergencyEnd { return false }
+        if isExhausted || (isCritical && now < emergencyEnd) { return false }
         return byteCount < Self.hugeStepBytes || lastUsed <= emergency.criticalLevel
     }
 

@@ -172,7 +172,8 @@ extension FrontLoop {
     /// Returns whether the broker may allocate `byteCount` bytes for subscriptions. The result is false only while the
     /// node is critically short of memory (see ``BufferGuard``).
     func hasMemory(for byteCount: Int) -> Bool {
-        guard isInEmergency(afterBuffering: byteCount), bufferGuard?.isCritical == true else { return true }
+        let isCritical = isInEmergency(afterBuffering: byteCount) && bufferGuard?.isCritical == true
+        guard isCritical || bufferGuard?.isExhausted == true else { return true }
         warn(.memoryEmergency)
         return false
     }
