@@ -432,3 +432,27 @@ def test_a_schedule_loses_the_rights_that_the_users_file_takes_away(tmp_path, re
         eventually("both fail", lambda: last_codes() == {"publish": "PERMISSION_DENIED", "query": "TABLE_NOT_FOUND"})
         if "user" not in remaining:  # The creation of a schedule checks roles, but not permission masks.
             assert [node.call("POST", "/api/v1/schedules", each, ann)[0] for each in schedules] == [403, 404]
+
+
+def next_run(node):
+    """Returns the report of a run that starts after this call. The node must have only one schedule."""
+    eventually("the first run is reported", lambda: node.call("GET", "/api/v1/topics/$schedules")[0] == 200)
+    with live(node, node.token) as root:
+        root.subscribe("$schedules")
+        root.event()
+        return root.event()["data"]
+
+
+def test_a_schedule_resumes_when_its_owner_confirms_the_readers_of_its_row(tmp_path):
+    secret = token("ann", ["user"])
+    with Cluster(1, *auth_flags(tmp_path), token=token("root", ["admin"])) as (node,):
+        with live(node, secret) as ann, live(node, token("eve", ["user"])) as eve:
+            eve.create("rows", kind="table")
+            ann.publish("rows", 1, key="k", readers={"users": ["ann"]})
+            eve.publish("rows", None, key="k")
+            eve.publish("rows", 2, key="k", readers=None)
+            schedule = {"name": "s", "interval": 1_000, "publish": {"topic": "rows", "key": "k", "message": 3}}
+            assert node.call("POST", "/api/v1/schedules", schedule, secret)[0] == 201
+            assert next_run(node)["code"] == "INVALID_MESSAGE"
+            ann.publish("rows", 4, key="k", readers={"users": ["ann", "eve"]})
+            assert next_run(node)["success"]

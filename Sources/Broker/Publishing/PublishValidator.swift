@@ -87,7 +87,7 @@ package final class PublishValidator {
         var draft = RowDraft(
             readers: publish.readers, rights: context.access.rowRights(on: definition, for: principal),
             writer: context.access.isAdmin(principal) ? nil : principal, owner: definition.owner)
-        draft.isScheduled = publish.scheduledAt != nil
+        if publish.scheduledAt != nil { draft.scheduleOwner = principal.user }
         return (message, draft)
     }
 }

@@ -85,7 +85,9 @@ struct RowHeads: Sendable {
             return readers.include(writer) || displaced?.include(writer) == true
         }
         guard let displaced else { return false }
-        return displaced.include(writer) && displaced.needConfirmation(by: RowHead.writerHash(of: draft.publisher))
+        // A schedule cannot send readers, so its owner confirms them.
+        let user = draft.row?.scheduleOwner ?? draft.publisher
+        return displaced.include(writer) && displaced.needConfirmation(by: RowHead.writerHash(of: user))
     }
 
     /// Whether a write looks like a retry of `original`, but asks for other readers. Returns false if the row has been

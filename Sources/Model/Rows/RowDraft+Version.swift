@@ -29,7 +29,7 @@ extension RowDraft {
         if isEnd, !exists || (isHidden && !isByOwnerOrAdmin) { return .failure(.unknown) }
         // The new row would be public. Do not reuse the deleted row's readers: the table's owner may have deleted the
         // row to lock them out.
-        if isScheduled, !exists, known?.readers != nil { return .failure(.forbidden(.create)) }
+        if scheduleOwner != nil, !exists, known?.readers != nil { return .failure(.forbidden(.create)) }
         let next: RowReaders?
         switch readers {
         // When a row is deleted, subscribers receive its last value. Keep the row's list of allowed readers, so that

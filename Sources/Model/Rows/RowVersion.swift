@@ -105,8 +105,9 @@ package struct RowDraft: Sendable {
     /// If this change deletes the row: the value that the row had before. Subscribers receive this value with the
     /// deletion.
     package var former: FormerRow?
-    /// Whether a schedule makes this write. A schedule cannot set readers, so it must not recreate a private row.
-    package var isScheduled = false
+    /// The owner of the schedule that makes this write; nil for other writes. A schedule cannot set readers, so it must
+    /// not recreate a private row.
+    package var scheduleOwner: String?
 
     package init(
         readers: Readers, rights: PermissionMask.Rights, writer: Principal?, owner: String = "",
