@@ -203,3 +203,22 @@ def test_protocols_that_cannot_set_readers_refuse_a_private_row(guarded, topic):
             stream.send(json.dumps({"type": "publish", "payload": row}))
             assert "readers" in stream.recv(LIMIT)
         assert root.history(topic) == []
+
+
+def test_a_misspelled_permission_is_refused_but_other_unknown_attributes_are_not(guarded, topic):
+    mask, new, path = 127 << 7, topic + "/new", "/api/v1/topics/" + urllib.parse.quote(topic, safe="")
+    mistakes = [{key: mask} for key in ("permissions", "Permission", "premision", "topic_permission", "is_private")]
+    mistakes += [{key: {"permission": mask}} for key in ("options", "retention")]
+    mistakes += [{f"a{number}": 1 for number in range(65)}, {"a": "x" * 32_768}]
+    with live(guarded, guarded.token) as root:
+        root.create(topic, description="d", version=1, compression=True, persistent=True, permission=None)
+        for mistake in mistakes:
+            settings = {"retention": {"messages": 5}, **mistake}
+            for method, name in (("create-topic", new), ("set-topic", topic)):
+                with pytest.raises(Refused, match="INVALID_MESSAGE.*permission"):
+                    root.ask(method, topicName=name, **settings)
+            assert guarded.call("POST", "/api/v1/topics", {"name": new, **settings})[0] == 400
+            assert guarded.call("PUT", path, settings)[0] == 400
+        root.send({"id": 1, "method": "create-topic", "attributes": {"name": new}, "permission": mask})
+        assert root.others.get(timeout=LIMIT)["code"] == "INVALID_MESSAGE"
+        root.create(new, permission=mask, private=True)

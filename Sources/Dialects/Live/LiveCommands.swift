@@ -21,6 +21,7 @@ package enum LiveCommands {
             }
             return try attributes.topics().map { .changeTopic($0, retention: nil, permission: mask) }
         case "set-topic":
+            try PermissionSpelling.check(attributes.view)
             let (retention, mask) = (try retention(attributes), try permission(attributes))
             guard retention != nil || mask != nil else {
                 throw .invalidMessage("nothing to change: set \"retention\" or \"permission\"")
@@ -201,6 +202,7 @@ package enum LiveCommands {
         create.retention = try retention(attributes) ?? .unlimited
         create.permission = try permission(attributes)
         create.owner = try attributes.string("owner")
+        try PermissionSpelling.check(attributes.view)
         return .createTopic(create)
     }
 

@@ -11,7 +11,7 @@ struct LiveMessage {
 
     /// The size limit of an id in bytes, with quotes.
     static let idLimit = 256
-    private static let keys: [StaticString] = ["id", "method", "attributes", "readers"]
+    private static let keys: [StaticString] = ["id", "method", "attributes", "readers", "permission"]
 
     /// Parses a text frame. Sets `method` and `id` as soon as they are known, so that the caller can use them in an
     /// error reply.
@@ -41,7 +41,7 @@ struct LiveMessage {
         JSONFields.parse(text, keys, innerNames: LiveCommands.publishKeys, at: 2, body)
     }
 
-    /// - Parameter fields: the values of `id`, `method`, `attributes` and a misplaced `readers`.
+    /// - Parameter fields: the values of `id`, `method`, `attributes` and a misplaced `readers` or `permission`.
     init(_ fields: JSONFields, method: inout String, id: inout [UInt8]?) throws(Refusal) {
         id = try Self.id(fields[0])
         let (name, attributes) = (fields[1], fields[2] ?? .emptyObject)
@@ -55,7 +55,12 @@ struct LiveMessage {
         guard attributes.kind == .object else {
             throw .invalidMessage("\"attributes\" is \(attributes.kind.rawValue); it must be an object")
         }
-        guard !fields.hasValue(from: 3) else { throw .invalidMessage("\"readers\" must be inside \"attributes\"") }
+        if fields.hasValue(from: 3) {
+            guard fields[3] == nil else { throw .invalidMessage("\"readers\" must be inside \"attributes\"") }
+            if ["create-topic", "create-topicName", "set-topic"].contains(method) {
+                throw .invalidMessage("\"permission\" must be inside \"attributes\"")
+            }
+        }
         self.id = id
         self.method = method
         self.attributes = attributes

@@ -38,6 +38,7 @@ enum RequestReading {
         topic.retention = try retention(body) ?? .unlimited
         topic.permission = try permission(body)
         topic.owner = try string(body, "owner")
+        try PermissionSpelling.check(body)
         return .createTopic(topic)
     }
 
@@ -46,6 +47,7 @@ enum RequestReading {
         guard retention != nil || permission != nil else {
             throw .invalidMessage("give \"retention\" or \"permission\", or both")
         }
+        try PermissionSpelling.check(body)
         return .changeTopic(name, retention: retention, permission: permission)
     }
 
