@@ -10,7 +10,9 @@ from urllib.parse import quote
 import pytest
 
 from cluster import BINARY, LIMIT, Cluster, eventually
+from live import live
 from test_tables import changes, rows_of
+from tokens import token
 
 
 class Feeding:
@@ -221,3 +223,22 @@ def test_a_feed_continues_at_another_node_and_after_a_restart(fresh_three, datab
         fresh_three[0].start()
         fresh_three[1].start()
         eventually("the row arrives after the restart", lambda: "8" in rows_of(fresh_three[2], f"{topic}/orders"))
+
+
+def test_a_feed_does_not_publish_to_the_topic_of_another_user(guarded, database, topic):
+    path, connection = database
+    orders, secret = f"{topic}/orders", token("ann", ["user"])
+    flags = ("--table", "orders", "--topic-prefix", f"{topic}/", "--install", "--token", secret)
+    with live(guarded, secret) as ann, live(guarded, token("eve", ["user"])) as eve:
+        with Feeding(guarded, path, *flags) as feeding:
+            feeding.await_up_to_date()
+            ann.ask("destroy-topic", topicName=orders)
+            eve.create(orders, kind="table")
+            connection.execute("INSERT INTO orders VALUES (3, 'secret', 1)")
+            eventually("the feed has seen the row", lambda: feeding.process.poll() or eve.history(orders))
+            assert feeding.process.poll() == 78
+        code, _, error = feed(guarded, path, *flags, "--once")
+        assert code == 78 and 'belongs to the user "eve"' in error
+        assert eve.history(orders) == []
+        assert feed(guarded, path, *flags, "--once", "--trust-owner", "eve")[0] == 0
+        assert len(eve.history(orders)) == 3

@@ -27,6 +27,11 @@ struct FeedCommand: AsyncParsableCommand {
         @Option(help: "The beginning of every topic name, such as shop/.")
         var topicPrefix = ""
 
+        @Option(
+            name: .customLong("trust-owner"),
+            help: ArgumentHelp("Also publish to this user's topics; may be given several times.", valueName: "user"))
+        var trustedOwners: [String] = []
+
         @Option(help: "The ack to wait for before a change counts as published: accepted, stored or replicated.")
         var ack = "stored"
 
@@ -68,7 +73,9 @@ struct FeedCommand: AsyncParsableCommand {
                 file: database,
                 plan: Feed.Plan(tables: tables.isEmpty ? nil : tables, prefix: topicPrefix, installs: install),
                 topics: FedTopics(client: rest),
-                publisher: FeedPublisher(addresses: try client.addresses(), token: client.bearer, acknowledgement: ack))
+                publisher: FeedPublisher(
+                    addresses: try client.addresses(), token: client.bearer, acknowledgement: ack,
+                    trustedOwners: trustedOwners))
             try await follow(feed)
         }
 

@@ -17,6 +17,8 @@ struct FeedPublisher: Sendable {
     let addresses: [ServerAddress]
     let token: String?
     let acknowledgement: String
+    /// The users who may own the topics, besides the feed's own user.
+    let trustedOwners: [String]
 
     /// The maximum size of a row's JSON in bytes. It is below a node's default message limit.
     static let rowLimit = 1_000_000
@@ -25,6 +27,8 @@ struct FeedPublisher: Sendable {
     ///   error. The caller can safely publish all the rows again.
     func publish(_ rows: [FedRow]) async throws(CommandFailure) {
         try await withClient(addresses, token: token) { roost in
+            // Check before every batch: a topic can be deleted, and another user can reuse its name.
+            for topic in Set(rows.map { $0.topic.text }).sorted() { try await checkOwner(of: topic, at: roost) }
             let publications = rows.map { roost.enqueue(attributes(of: $0), as: $0.messageID) }
             for publication in publications {
                 do {
@@ -37,6 +41,18 @@ struct FeedPublisher: Sendable {
                     throw CommandFailure.unreachable(error.description)
                 }
             }
+        }
+    }
+
+    /// Throws if the topic belongs to a user who must not get the rows.
+    private func checkOwner(of topic: String, at roost: RoostClient) async throws {
+        do {
+            guard let owner = try await otherOwner(of: topic, at: roost), !trustedOwners.contains(owner) else { return }
+            throw CommandFailure.configuration(
+                "topic \"\(topic)\" belongs to the user \(owner.debugDescription), who could read its rows: "
+                    + "use another --topic-prefix, or allow this with --trust-owner")
+        } catch let error as RoostError where Self.transient.contains(error.code) {
+            throw CommandFailure.unreachable(error.description)
         }
     }
 
