@@ -219,3 +219,9 @@ def test_a_node_tells_systemd_when_it_is_ready(tmp_path, prefix):
             output_of(roost(node, "ready"))
         finally:
             node.end()
+
+
+def test_pub_with_create_warns_if_the_topic_belongs_to_another_user(guarded, topic):
+    for user in ("eve", "eve", "ann"):
+        result = roost(guarded, "pub", topic, "1", "--create", "--token", token(user, roles=["admin"]))
+        assert (result.returncode, 'belongs to the user "eve"' in result.stderr) == (0, user == "ann"), result

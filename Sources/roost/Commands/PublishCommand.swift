@@ -51,7 +51,9 @@ struct PublishCommand: AsyncParsableCommand {
             if create {
                 do {
                     try await roost.createTopic(topic)
-                } catch let error as RoostError where error.code == .topicExists {}
+                } catch let error as RoostError where error.code == .topicExists {
+                    try await warnAboutOtherOwner(at: roost)
+                }
             }
             let (publications, sent) = AsyncStream<Publication>.makeStream()
             async let sending: Void = {
@@ -64,6 +66,16 @@ struct PublishCommand: AsyncParsableCommand {
                 if client.json { writeLine(published.json.view.bytes) }
             }
             try await sending
+        }
+    }
+
+    /// Only warns, because several users may publish to a shared topic with `--create`.
+    private func warnAboutOtherOwner(at roost: RoostClient) async throws {
+        do {
+            guard let owner = try await otherOwner(of: topic, at: roost) else { return }
+            writeError("roost: topic \"\(topic)\" exists and belongs to the user \(owner.debugDescription)")
+        } catch let error as RoostError {
+            writeError("roost: topic \"\(topic)\" exists and may belong to another user: \(error.message)")
         }
     }
 
