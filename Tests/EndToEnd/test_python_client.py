@@ -662,3 +662,17 @@ def test_the_publisher_works_in_threads_and_forked_processes(node, topic):
     publisher.close()
     status, answer = node.call("GET", f"/api/v1/topics/{topic}/messages")
     assert status == 200 and sorted(each["data"] for each in answer["data"]["messages"]) == list(range(17)), answer
+
+
+def test_exist_ok_does_not_accept_a_less_private_topic(node, topic):
+    async def main():
+        async with Roost(node.url) as roost:
+            for _ in range(2):
+                await roost.create_topic(topic, permission=127 << 7, exist_ok=True)
+            for name, settings in (("public", {}), ("foreign", {"permission": 127 << 7, "owner": "eve"})):
+                await roost.create_topic(topic + name, **settings)
+                await roost.create_topic(topic + name, exist_ok=True)
+                with pytest.raises(RoostError, match="TOPIC_EXISTS"):
+                    await roost.create_topic(topic + name, permission=127 << 7, exist_ok=True)
+
+    run(main)

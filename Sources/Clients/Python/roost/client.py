@@ -280,7 +280,8 @@ class Roost:
     ) -> None:
         """
         Creates a topic. `kind` is `stream` or `table`, `durability` is `disk` or `memory`, and `retention` has any of
-        the limits `messages`, `bytes` and `seconds`. With `exist_ok`, an existing topic is left unchanged.
+        the limits `messages`, `bytes` and `seconds`. With `exist_ok`, an existing topic is left unchanged. But if
+        `permission` is private, the call still fails if that topic has another owner or grants more rights.
         """
         unknown = set(retention or ()) - {"messages", "bytes", "seconds"}
         if unknown:
@@ -297,6 +298,13 @@ class Roost:
         except RoostError as error:
             if error.code != "TOPIC_EXISTS" or not exist_ok:
                 raise
+            everybody_reads = 2
+            if permission is not None and not permission & everybody_reads:
+                found = await self.call("get-topic-permission", {"topicName": name})
+                if owner is None and self.session:
+                    owner = self.session.user
+                if found["owner"] != owner or found["permission"] & ~permission:
+                    raise
 
     async def destroy_topic(self, name: str) -> None:
         """Destroys a topic and its messages."""
