@@ -650,3 +650,15 @@ def test_the_session_states_the_limits_and_the_expiry_of_the_token(guarded, scri
     assert stated["limits"]["messageBytes"] == 2**20 and stated["limits"]["subscriptions"] > 0
     (session,) = script([guarded], 'await roost.ping(); say("session", roost.session);', ann).of("session")
     assert (session["limits"], session["expires_at"]) == (stated["limits"], stated["expires_at"])
+
+
+def test_exist_ok_does_not_accept_a_less_private_topic(guarded, script):
+    program = script([guarded], """
+        const permission = 127 << 7;
+        const create = (name) => roost.createTopic(topic + name, { permission, existOk: true });
+        await roost.createTopic(topic + "public");
+        await roost.createTopic(topic + "foreign", { permission, owner: "eve" });
+        await create("own");
+        say("results", [(await create("own")).created, await code(create("public")), await code(create("foreign"))]);
+    """, token("ann", roles=["admin"]))
+    assert program.of("results") == [[False, "TOPIC_EXISTS", "TOPIC_EXISTS"]]

@@ -17,6 +17,8 @@ export { RoostError, topicMatches };
 
 /** Options for calls that must not be resent after a disconnect. */
 const ONCE = { once: true };
+/** The bit of a permission mask that makes a topic public. */
+const EVERYBODY_READS = 2;
 /** The WebSocket package for Node before version 22. The name is in a constant, so that bundlers ignore the import. */
 const WS_PACKAGE = "ws";
 
@@ -143,6 +145,11 @@ export class Roost {
       return await this.call("create-topic", { topicName, ...settings }, { once: !existOk });
     } catch (error) {
       if (!existOk || error.code !== "TOPIC_EXISTS") throw error;
+      // A caller who asks for a private topic must not get a more public one, or another user's.
+      if (!((settings.permission ?? EVERYBODY_READS) & EVERYBODY_READS)) {
+        const { owner, permission } = await this.call("get-topic-permission", { topicName });
+        if (owner !== (settings.owner ?? this.session?.user) || permission & ~settings.permission) throw error;
+      }
       return { topicName, created: false };
     }
   }
