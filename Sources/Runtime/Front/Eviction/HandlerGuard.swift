@@ -4,7 +4,7 @@ import Broker
 ///
 /// A handler is a task on Swift's thread pool. While it waits for a thread, no event loop knows about its memory, and
 /// closing its connection frees nothing. So in a shortage, a handler must not start to wait with a lot of data.
-struct HandlerGuard: Sendable {
+package struct HandlerGuard: Sendable {
     static var refusal: Reply { .refused(shortage) }
     static var shortage: Refusal { .unavailable("the node is short of memory: try again, or ask for less data") }
     /// A handler may always hold less than this many bytes.
@@ -14,6 +14,8 @@ struct HandlerGuard: Sendable {
 
     /// The memory limit of the process in bytes; nil if there is none.
     let limit: Int?
+
+    package init(limit: Int?) { self.limit = limit }
 
     /// Whether a handler may hold this many bytes.
     func allows(_ byteCount: Int) -> Bool {
@@ -27,10 +29,12 @@ struct HandlerGuard: Sendable {
     }
 
     /// Whether a handler may parse a request's body of this many bytes.
-    func allowsParsing(_ byteCount: Int, isConnected: Bool) -> Bool {
-        guard byteCount >= Self.smallBodyBytes else { return true }
-        // The node may have closed the connection in order to free this body.
-        guard isConnected || byteCount < EvictionOrder.largeBytes else { return false }
+    package func allowsParsing(_ byteCount: Int, isConnected: Bool) -> Bool {
+        guard let limit, byteCount >= Self.smallBodyBytes else { return true }
+        if !isConnected, byteCount >= EvictionOrder.largeBytes {
+            // Above its limit, the node may have closed the connection in order to free this body.
+            return Int(clamping: ProcessUsage.memory) + SocketMemory.lastTotal <= limit
+        }
         return allows(max(byteCount, Self.smallBytes))
     }
 
