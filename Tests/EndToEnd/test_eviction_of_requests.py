@@ -139,7 +139,7 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
             assert status == 503 and "send less data" in str(error), path
         # No handler estimates the memory of a list of topics. The event loop measures it.
         is_closed = pytest.raises((AssertionError, ConnectionError), match="0x88|closed|Errno")
-        with contextlib.closing(Wire(node)) as wire, is_closed:
+        with is_closed, contextlib.closing(Wire(node)) as wire:
             for _ in range(30):
                 wire.say("list-topic", id="list", limit=1_000)
                 wire.answer("list")
