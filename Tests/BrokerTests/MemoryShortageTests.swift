@@ -88,6 +88,16 @@ struct MemoryShortageTests {
         #expect((bench.lists.count == 201) == !isShort)
     }
 
+    @Test("evicts a connection if the reply to its wildcard does not fit in memory", arguments: [false, true])
+    func evictsBeforeLargeReply(isShort: Bool) {
+        let padding = String(repeating: "x", count: 100)
+        for number in 0..<700 { bench.create("t/\(padding)\(number)") }
+        if isShort { memory.spareBytes = 4_096 }
+        bench.send(.follow("t/+"), from: client)
+        bench.runUntilIdle()
+        #expect(Set(bench.closes) == (isShort ? ["evicted"] : []))
+    }
+
     @Test("returns retained messages one by one instead of collecting them", arguments: [false, true])
     func shortensRetainedPages(isShort: Bool) {
         for name in ["r/1", "r/2"] {

@@ -103,6 +103,9 @@ final class PresenceHandler {
         turn.emit(.presence(id, name, limit: limit))
     }
 
+    /// The approximate memory needed to encode one member of a list, in bytes.
+    private static let listedMemberBytes = 1_024
+
     /// Handles the result of a `.presence` effect: the list of who is present in a topic.
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>, _ turn: inout Turn) {
         guard case .presence(let connection, let reference, let name) = turn.removePendingRead(of: id),
@@ -114,6 +117,8 @@ final class PresenceHandler {
         // A session may list the members of a topic that it has subscribed to, even if the topic does not exist yet.
         // The permission check above fails for a missing topic, so ignore the check in this case.
         switch authorizer.isWaiting(sessionIndex, for: name) ? result : checked {
+        case .success(let list) where !context.canAffordReply(ofBytes: list.members.count * Self.listedMemberBytes):
+            turn.refuse(.shortOfMemory, connection, reference)
         case .success(let list):
             let current = list.limited(to: context.topics[name]?.definition.generation)
             turn.answer(.presence(name, current), connection, reference)

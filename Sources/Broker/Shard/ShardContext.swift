@@ -212,5 +212,11 @@ package final class ShardContext {
         topics.withoutLiveConsumers = [:]
     }
 
+    /// A reply that needs at most this much memory is sent even in a shortage.
+    private static let smallReplyBytes = 256 << 10
+
+    /// Returns whether the node can spare `byteCount` bytes to build and encode a reply.
+    func canAffordReply(ofBytes byteCount: Int) -> Bool { byteCount <= Self.smallReplyBytes || hasMemory(byteCount) }
+
     func updatePeers(_ living: LivingPeers, at now: Now) -> Peers.Change { peers.update(living, at: now) }
 }

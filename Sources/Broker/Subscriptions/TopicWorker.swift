@@ -253,6 +253,42 @@ final class TopicWorker {
         let (task, before) = (
             topicWork[existingActivationOf: connection].task, topicWork[existingActivationOf: connection].presenceBefore
         )
+        context.sessions[sessionIndex].completeDeferredReply()
+        if context.canAffordReply(ofBytes: replyBytes(listing: found, task, sessionIndex)) {
+            sendCursors(of: found, task, sessionIndex, &turn)
+        } else {
+            // The subscription is already registered, so a refusal alone would not end it.
+            turn.emit(.evict(connection))
+            turn.refuse(.shortOfMemory, connection, task.reference)
+        }
+        presence.subscribed(
+            task.filter, task.presence, before: before, context.sessions[sessionIndex].participant, generation: nil,
+            &turn)
+    }
+
+    /// The approximate memory needed to build and encode one topic or one cursor entry of a reply, in bytes.
+    private static let replyEntryBytes = 200
+
+    /// Estimates the memory for a subscribe reply. Topics can share one cursor, but the reply repeats it for each.
+    private func replyBytes(listing found: [TopicIndex], _ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Int {
+        var bytes = 0
+        for topic in found {
+            var entries = feeds.currentCursor(sessionIndex, topic).entryCount
+            if feeds.isStarted(byCommandOf: task, sessionIndex, topic),
+                let page = subscriptionLifecycle.page(of: task, topic)
+            {
+                entries = page.cursorBeforeGaps.entryCount
+            }
+            bytes += (1 + entries) * Self.replyEntryBytes
+            bytes += 2 * context.topics[topic].name.text.utf8.count
+        }
+        return bytes
+    }
+
+    private func sendCursors(
+        of found: [TopicIndex], _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
         var missed: UInt64 = 0
         if !task.resolved.isEmpty {
             for topic in found {
@@ -269,12 +305,8 @@ final class TopicWorker {
             return (topic: context.topics[topic].name, cursor: feeds.summary(of: start, topic, for: task))
         }
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
-        context.sessions[sessionIndex].completeDeferredReply()
         turn.answer(reply, connection, task.reference)
         if context.sessions[sessionIndex].isCongested { topicWork.countUnreadTopics(cursors.count, of: connection) }
-        presence.subscribed(
-            task.filter, task.presence, before: before, context.sessions[sessionIndex].participant, generation: nil,
-            &turn)
     }
 
     /// Starts to deliver one topic's messages to a wildcard subscription. Call this only after the node has replied to

@@ -227,6 +227,9 @@ package final class TopicHandler {
         reads.startReads(sessionIndex, &turn)
     }
 
+    /// The approximate memory needed to encode one topic of a list, in bytes.
+    private static let listedTopicBytes = 1_024
+
     /// Continues to list topics. It scans only a limited number of names at a time, so that other sessions can run.
     ///
     /// - Returns: whether the listing is finished.
@@ -256,6 +259,10 @@ package final class TopicHandler {
         (listing.last, listing.found) = (last, found)
         guard more || count < limit else { return false }
         context.sessions.completeDeferredReply(of: connection)
+        guard context.canAffordReply(ofBytes: found.count * Self.listedTopicBytes) else {
+            turn.refuse(.shortOfMemory, connection, listing.reference)
+            return true
+        }
         turn.answer(.topics(found, more: more), connection, listing.reference)
         return true
     }

@@ -76,6 +76,14 @@ struct EvictionOrderTests {
         #expect(answers == [false, false, true, false])
     }
 
+    @Test("foresees that a large amount would pass the critical level")
+    func looksAhead() {
+        var bufferGuard = BufferGuard(limit: 160 << 20)
+        _ = bufferGuard.isInEmergency(afterBuffering: BufferGuard.measuringInterval, at: .zero) { 100 << 20 }
+        let answers = [90, 91].map { (mebibytes: Int) in bufferGuard.wouldBecomeCritical(adding: mebibytes << 20) }
+        #expect(answers == [false, true])
+    }
+
     @Test("allows no large step in a critical emergency, and no huge step after it", arguments: [3_700, 3_900])
     func largeSteps(used: Int) {
         var bufferGuard = BufferGuard(limit: 3_200)

@@ -98,6 +98,12 @@ package struct BufferGuard {
         return byteCount < Self.hugeStepBytes || lastUsed <= emergency.criticalLevel
     }
 
+    /// Returns whether `byteCount` is a large amount that would raise the memory above the critical level. Pass it to
+    /// ``isInEmergency(afterBuffering:at:measure:)`` first, which always measures for such an amount.
+    package func wouldBecomeCritical(adding byteCount: Int) -> Bool {
+        byteCount >= Self.hugeStepBytes && byteCount > emergency.criticalLevel - lastUsed
+    }
+
     /// Estimates the memory in use. Free memory that the allocator has not returned to the system does not count.
     /// ``MemoryGuard`` measures in the same way.
     private mutating func usedBytes(resident: Int, at now: MonotonicTime) -> Int {

@@ -169,11 +169,12 @@ extension FrontLoop {
         return true
     }
 
-    /// Returns whether the broker may allocate `byteCount` bytes for subscriptions. The result is false only while the
-    /// node is critically short of memory (see ``BufferGuard``).
+    /// Returns whether the broker may allocate `byteCount` bytes for subscriptions or a reply. The result is false if
+    /// the node is critically short of memory, or if a large amount would make it so (see ``BufferGuard``).
     func hasMemory(for byteCount: Int) -> Bool {
         let isCritical = isInEmergency(afterBuffering: byteCount) && bufferGuard?.isCritical == true
-        guard isCritical || bufferGuard?.isExhausted == true else { return true }
+        let isTooLarge = bufferGuard?.wouldBecomeCritical(adding: byteCount) == true
+        guard isCritical || isTooLarge || bufferGuard?.isExhausted == true else { return true }
         warn(.memoryEmergency)
         return false
     }
