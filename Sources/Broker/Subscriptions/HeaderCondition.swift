@@ -43,6 +43,24 @@ package indirect enum HeaderCondition: Hashable, Sendable {
         fileprivate func contains(_ value: [UInt8]) -> Bool { value.count <= longest && values.contains(value) }
     }
 
+    /// The approximate memory of the condition, in bytes. It can be many times its size in the request.
+    package var memorySize: Int {
+        let overhead = 64
+        var bytes = overhead
+        switch self {
+        case .all(let parts), .any(let parts): for part in parts { bytes += part.memorySize }
+        case .not(let part): bytes += part.memorySize
+        case .header(let name, let test):
+            bytes += name.utf8.count
+            switch test {
+            case .exists, .isWithin: break
+            case .starts(let part), .ends(let part), .contains(let part): bytes += part.count
+            case .isOneOf(let candidates): for value in candidates.values { bytes += overhead + value.count }
+            }
+        }
+        return bytes
+    }
+
     /// The maximum size of a header value that can be tested, in bytes. A longer value fails every test except
     /// ``Test/exists``. This bounds the work for each subscriber.
     private static let valueLimit = 1_024

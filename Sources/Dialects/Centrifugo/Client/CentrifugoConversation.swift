@@ -43,7 +43,7 @@ package final class CentrifugoConversation: Dialect {
 
     package var encoding: EventEncoding { outbox.format.encoding }
 
-    package var heldBytes: Int { backlog.bytes + subscriptions.heldBytes }
+    package var heldBytes: Int { backlog.memorySize + subscriptions.heldBytes }
 
     package var tracksSubscriptions: Bool { true }
 

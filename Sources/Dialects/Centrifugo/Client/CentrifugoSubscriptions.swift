@@ -139,7 +139,10 @@ struct CentrifugoBacklog {
     /// for `connect`, or for a turn on the event loop.
     private var commands: [TopicName?: Deque<CentrifugoCommand>] = [:]
     private var count = 0
-    private(set) var bytes = 0
+    /// The size of the commands on the wire.
+    private var bytes = 0
+    /// The approximate memory of the decoded commands, in bytes.
+    private(set) var memorySize = 0
     /// The topics for which a `subscribe` may have finished. The commands that wait for these topics may now be ready
     /// to run.
     private var released: Deque<TopicName> = []
@@ -155,6 +158,7 @@ struct CentrifugoBacklog {
         }
         commands[topic, default: []].append(command)
         (count, bytes) = (count + 1, bytes + command.size)
+        memorySize += command.memorySize
     }
 
     /// Removes the queued `subscribe` calls for a channel, if they came from the server API.
@@ -167,6 +171,7 @@ struct CentrifugoBacklog {
                     name.utf8.elementsEqual(channel.name.utf8)
                 {
                     (count, bytes) = (count - 1, bytes - command.size)
+                    memorySize -= command.memorySize
                 } else {
                     kept.append(command)
                 }
@@ -198,6 +203,7 @@ struct CentrifugoBacklog {
         guard let command = commands[topic]?.removeFirst() else { return }
         if commands[topic]?.isEmpty == true { commands[topic] = nil }
         (count, bytes) = (count - 1, bytes - command.size)
+        memorySize -= command.memorySize
     }
 }
 

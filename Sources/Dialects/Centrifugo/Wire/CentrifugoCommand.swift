@@ -61,6 +61,17 @@ struct CentrifugoCommand {
 }
 
 extension CentrifugoCommand {
+    /// The approximate memory of the decoded command, in bytes.
+    var memorySize: Int {
+        var bytes = size + MemoryLayout<CentrifugoCommand>.stride
+        if case .inChannel(_, .subscribe(let request)) = action { bytes += request.filterBytes }
+        if case .connect(let connect) = action {
+            bytes += connect.subscriptions.count * MemoryLayout<(String, Subscribe)>.stride
+            for subscription in connect.subscriptions { bytes += subscription.request.filterBytes }
+        }
+        return bytes
+    }
+
     init(_ reader: CentrifugoReader, size: Int) throws(Refusal) {
         self.init(id: try reader.unsigned("id", 1), action: try Self.action(in: reader), size: size)
         switch action {
@@ -96,6 +107,11 @@ extension CentrifugoCommand {
 }
 
 extension CentrifugoCommand.Subscribe {
+    fileprivate var filterBytes: Int {
+        guard case .success(let condition)? = filter else { return 0 }
+        return condition.memorySize
+    }
+
     init(_ reader: CentrifugoReader) throws(Refusal) {
         token = try reader.text("token", 2)
         if try reader.flag("recover", 3) {
