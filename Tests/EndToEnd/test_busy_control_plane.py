@@ -7,6 +7,7 @@ import re
 from bystanders import memory
 from cluster import LIMIT, Cluster, eventually, living
 from live import Refused, live
+from mqtt import Client
 from node_threads import frozen, loop_threads
 
 MEGABYTE = "x" * 1_000_000
@@ -59,6 +60,26 @@ def test_a_stalled_node_refuses_writes_until_it_has_caught_up():
             assert "is busy" in refusal(client, "subscribe", topicName="t", presence=True)
         eventually("the node accepts publishes again", lambda: not publish())
         assert "TOPIC_EXISTS" in refusal(client, "create-topic", topicName="vault")
+
+
+def test_a_stalled_node_does_not_retain_a_message_that_it_refuses():
+    with Cluster(2) as cluster, live(cluster[0]) as client, contextlib.closing(Client(cluster[0])) as writer:
+        assert writer.publish("t", b"accepted", retain=True) == 0
+
+        def publish():
+            return refusal(client, "publish", topicName="t", message=1, ack="accepted")
+
+        with frozen(control_thread(cluster[0])):
+            eventually("the node refuses publishes", lambda: "has stalled" in publish())
+            writer.send(writer.packets.publish("t", b"refused", 1, retain=True))
+            with contextlib.suppress(ConnectionError):
+                writer.read()
+        eventually("the node accepts publishes again", lambda: not publish())
+        with contextlib.closing(Client(cluster[0])) as reader:
+            reader.subscribe("t", 0)
+            while not (message := reader.message()).retain:
+                pass
+            assert message.payload == b"accepted"
 
 
 def test_publishes_are_refused_while_too_many_wait_for_the_control_plane():

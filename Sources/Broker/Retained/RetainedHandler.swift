@@ -20,6 +20,8 @@ package final class RetainedHandler {
     /// already exists when the message is acknowledged or delivered.
     func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = context.topics[draft.topic]?.definition.generation else { return nil }
+        // A fenced node refuses the message, but would accept the copy as an internal record.
+        if let reason = context.ledger.fenceReason { return .unavailable(reason) }
         return context.ledger.retain(draft, generation: generation)
     }
 
