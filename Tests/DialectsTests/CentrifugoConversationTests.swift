@@ -93,4 +93,25 @@ struct CentrifugoConversationTests {
         }
         #expect(words == ["yield", "request", "request", "close 3501"])
     }
+
+    @Test("counts a waiting command at its decoded size, until the command runs")
+    func waitingCommandIsCounted() {
+        var context = ConversationContext(node: "a", cluster: "c") { WallTime(milliseconds: 0) }
+        context.centrifugo = Authority()
+        let conversation = CentrifugoConversation(context, query: "")
+        let values: [String] = (0..<1_000).map { "\"\($0)\"" }
+        let list: String = values.joined(separator: ",")
+        let command = #"{"id":2,"subscribe":{"channel":"a","tf":{"key":"k","cmp":"in","vals":[\#(list)]}}}"#
+        // Each value takes at most 6 bytes in the frame, but becomes an array with a header of 32 bytes.
+        let leastBytes: Int = values.count * 32
+
+        let connectSteps = conversation.steps(for: Array(#"{"id":1,"connect":{"token":"a"}}"#.utf8))
+        _ = conversation.steps(for: Array(command.utf8))
+        #expect(conversation.heldBytes > leastBytes)
+
+        for case .request(let request) in connectSteps {
+            _ = conversation.steps(for: .authenticated(Principal(user: "", roles: [])), to: request.reference)
+        }
+        #expect(conversation.heldBytes == 0)
+    }
 }
