@@ -66,7 +66,8 @@ final class HistoryHandler {
         switch authorizer.permitted(result, of: name, generation: generation, sessionIndex, &turn) {
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         case .success(let page):
-            guard let item = page.messages.first, let message = item.record.message,
+            // The index says that the record is a row. But the record comes from a file, or from a peer's repair.
+            guard let item = page.messages.first, let message = item.record.message, message.row != nil,
                 authorizer.isReadable(item, message, sessionIndex)
             else { return turn.refuse(.rowUnknown(name, key), connection, reference) }
             turn.answer(.row(name, item), connection, reference)
