@@ -522,7 +522,8 @@ extension MessageIndex {
     package func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(partitions.count))
         for partition in partitions { partition.encode(into: &writer) }
-        for number in [UInt64(count), bytes, UInt64(expiring)] { writer.varint(number) }
+        // `expiring` can be negative if the last index file gave too low a number. Loading does not recount it.
+        for number in [UInt64(count), bytes, UInt64(clamping: expiring)] { writer.varint(number) }
         duplicates.encode(into: &writer)
         rows.encode(into: &writer)
     }
