@@ -62,14 +62,18 @@ extension RowHead {
         // Revision 0 marks the stored copy of a retry.
         guard let lost = loser.readers, loser.rank.revision > 0 else { return false }
         let hasSameWriter = writerHash == loser.writerHash
-        if readers == lost, isDeleted || (hasSameWriter && !loser.isDeleted) { return false }
+        let isScheduled = writerHash == RowHead.writerHash(of: Schedule.publisher)
+        if readers == lost, isDeleted || ((hasSameWriter || isScheduled) && !loser.isDeleted) { return false }
         if loser.isDeleted { return true }
         if let message, message.event != RowEvent.update.rawValue { return true }
-        if hasSameWriter, !wasDisplaced, rank.revision > loser.rank.revision { return false }
-        if let message, lost.users.containsSorted(message.publisher) { return false }
+        // A scheduled write does not say whose schedule it was, so its publisher proves nothing.
+        if !isScheduled {
+            if hasSameWriter, !wasDisplaced, rank.revision > loser.rank.revision { return false }
+            if let message, lost.users.containsSorted(message.publisher) { return false }
+        }
         // Whoever updates a row is an admin or one of the update's former readers.
         guard case .some(let earlier) = former else { return true }
-        guard let message else { return !lost.covers(earlier) }
+        guard let message, !isScheduled else { return !lost.covers(earlier) }
         return earlier.users.containsSorted(message.publisher) || !earlier.groups.allSatisfy(lost.groups.containsSorted)
     }
 }

@@ -24,6 +24,8 @@ package struct Schedule: Equatable, Sendable {
         case publish(topic: TopicName, payload: [UInt8], event: String, key: String?)
     }
 
+    /// The publisher name for scheduled messages and their results. The schedules of all users share it.
+    package static let publisher = "$schedule"
     /// The maximum lengths of a name and of an id, in bytes.
     package static let (nameBytes, idBytes) = (255, 64)
     /// The shortest and the longest interval: one second to one year.

@@ -11,8 +11,6 @@ import Synchronization
 final class ScheduleRunner: Sendable {
     /// The topic for the results, which are events of type `schedule_executed`.
     static let topic = ScheduleReport.topic
-    /// The publisher name for scheduled messages and their results.
-    static let publisher = "$schedule"
 
     private let engine: Engine
     private let scheduler: Mutex<Scheduler>
@@ -196,7 +194,7 @@ final class ScheduleRunner: Sendable {
     private func publish(_ publish: Command.Publish, _ firing: Scheduler.Firing, on port: FrontPort) async -> Outcome {
         var publish = publish
         publish.messageID = firing.schedule.firingID(due: firing.due)
-        publish.publisher = Self.publisher
+        publish.publisher = Schedule.publisher
         publish.scheduledAt = engine.ledger.read { $0.registry.creationTime(of: firing.schedule) }
         let durability = engine.ledger.read { $0.registry.topic(publish.topic)?.durability }
         publish.acknowledgement = durability == .memory ? .accepted : .stored
@@ -208,7 +206,7 @@ final class ScheduleRunner: Sendable {
     /// Publishes the result of a run to `$schedules`. The message id identifies the run, so duplicates are dropped.
     private func publishResult(_ firing: Scheduler.Firing, _ outcome: Outcome, on port: FrontPort) async {
         guard let topic = try? TopicName(Self.topic) else { preconditionFailure("invalid topic: \(Self.topic)") }
-        let system = Principal(user: Self.publisher, roles: [AccessPolicy.admin])
+        let system = Principal(user: Schedule.publisher, roles: [AccessPolicy.admin])
         if engine.ledger.read({ $0.registry.topic(topic) }) == nil {
             let create = Command.CreateTopic(
                 name: topic, retention: Retention(messages: 100_000, seconds: 7 * 86_400),

@@ -224,6 +224,25 @@ struct RowTests {
         #expect(refusals == expected)
     }
 
+    /// A run of the user's schedule, which writes the row `a`.
+    private func scheduledWrite(by user: String, for users: [String]? = nil) -> Draft {
+        var row = write(by: user, for: users).row
+        row?.scheduleOwner = user
+        return draft("a", "1", user: Schedule.publisher).with(row: row)
+    }
+
+    @Test("asks for readers after a private row has lost against a schedule", arguments: [false, true], [0, 1])
+    func lostToSchedule(isLoserScheduled: Bool, node: Int) throws {
+        var pair = try makePair()
+        _ = pair.publish(write(by: "ann", for: ["ann"]), on: 0)
+        _ = pair.publish(isLoserScheduled ? scheduledWrite(by: "ann") : write(by: "ann"), on: 0)
+        _ = pair.publish(write(by: "eve", for: ["ann", "eve"]), on: 1)
+        for _ in 0..<2 { _ = pair.publish(scheduledWrite(by: "eve"), on: 1) }
+        pair.replicate()
+        let refusal = pair.publish(write(by: "ann"), on: node)
+        #expect(refusal == .rowNeedsReaders)
+    }
+
     @Test("does not ask for readers after a reader or an admin has shared a row", arguments: ["bob", "root"], [0, 1])
     func sharing(user: String, node: Int) throws {
         var pair = try makePair()
