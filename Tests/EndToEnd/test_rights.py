@@ -197,8 +197,6 @@ def test_protocols_that_cannot_set_readers_refuse_a_private_row(guarded, topic):
     row = {"topic": topic, "key": "k", "message": "secret", "readers": {"users": ["root"]}}
     with live(guarded, guarded.token) as root:
         root.create(topic, kind="table")
-        status, body = guarded.call("POST", "/api/v1/schedules", {"name": "n", "interval": 1_000, "publish": row})
-        assert status == 400 and "readers" in str(body)
         with connect(f"{guarded.url}/api/v1/stream?token={guarded.token}", open_timeout=LIMIT) as stream:
             stream.send(json.dumps({"type": "publish", "payload": row}))
             assert "readers" in stream.recv(LIMIT)

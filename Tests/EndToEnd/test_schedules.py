@@ -456,3 +456,22 @@ def test_a_schedule_resumes_when_its_owner_confirms_the_readers_of_its_row(tmp_p
             assert next_run(node)["code"] == "INVALID_MESSAGE"
             ann.publish("rows", 4, key="k", readers={"users": ["ann", "eve"]})
             assert next_run(node)["success"]
+
+
+def test_a_schedule_with_readers_creates_a_private_row_on_a_node_that_lacks_the_row(tmp_path):
+    secret = token("ann", ["user"])
+    with Cluster(1, *auth_flags(tmp_path), token=token("root", ["admin"])) as (node,):
+        with live(node, secret) as ann, live(node, token("eve", ["user"])) as eve:
+            ann.create("rows", kind="table")
+            write = "--every 1 --publish rows --key k --message SECRET --reader ann --reader-group board".split()
+            output_of(roost(node, "schedule", "add", "s", *write, "--token", secret))
+            assert listed(node)[0]["publish"]["readers"] == {"users": ["ann"], "groups": ["board"]}
+            assert next_run(node)["success"]
+            eventually("Ann sees the row", lambda: "SECRET" in json.dumps(ann.history("rows")))
+            assert "SECRET" not in json.dumps(eve.history("rows"))
+
+
+def test_a_schedule_with_misplaced_readers_is_refused(guarded):
+    write, readers = {"topic": "rows", "key": "k", "message": 1}, {"users": ["ann"]}
+    for wrong in [{"publish": write, "readers": readers}, {"publish": {**write, "reader": readers}}]:
+        assert guarded.call("POST", "/api/v1/schedules", {"name": "s", "cron": "@yearly", **wrong})[0] == 400

@@ -153,7 +153,7 @@ struct RecordCodecTests {
         var random = RandomSource(seed: 1)
         var bytes = Self.encoded(try Self.record(&random))
         bytes[0] = 9
-        #expect(throws: FormatError.unknownVersion(found: 9, known: 3)) {
+        #expect(throws: FormatError.unknownVersion(found: 9, known: 4)) {
             var reader = ByteReader(bytes)
             _ = try Record.decode(from: &reader)
         }

@@ -121,6 +121,25 @@ struct ScheduleTests {
         #expect(creator.expiry == nil && creator.narrowing != nil && creator.groups == ["g"])
     }
 
+    @Test("has a record version that older builds refuse, if it has readers", arguments: [false, true])
+    func recordVersion(hasReaders: Bool) throws {
+        let plain = try Self.schedule("s", .interval(.seconds(2)))
+        let readers: RowReaders? = hasReaders ? RowReaders(users: ["ann"], groups: ["g"]) : nil
+        let schedule = Schedule(
+            id: "s", name: "s", timing: plain.timing, action: plain.action, readers: readers, creator: plain.creator,
+            created: plain.created)
+        let record = Record(
+            origin: Origin(node: NodeID(rawValue: 3), epoch: Epoch(rawValue: 1)), slot: .system, position: 1,
+            time: .zero, seen: 0, body: .schedule(.created(schedule)))
+        var writer = ByteWriter()
+        record.encode(into: &writer)
+        let bytes = writer.bytes
+        let version: UInt8 = hasReaders ? 4 : 1
+        #expect(bytes.first == version)
+        var reader = ByteReader(bytes)
+        #expect(try Record.decode(from: &reader).body == record.body)
+    }
+
     @Test("can be encoded and decoded, as a record and in the registry")
     func codec() throws {
         let origin = Origin(node: NodeID(rawValue: 3), epoch: Epoch(rawValue: 1))

@@ -62,9 +62,9 @@ function edit(node, done, old = undefined) {
     const when = JSON.stringify({ name, ...(cron ? { cron } : { interval: Math.round(every * unit) }) });
     // Keep the properties that the form has no fields for.
     const { params } = old?.query ?? {};
-    const { event, key } = old?.publish ?? {};
+    const { event, key, readers } = old?.publish ?? {};
     const does = action === "query" ? `"query":${JSON.stringify({ sql, params })}`
-      : `"publish":${bodyOf(message, { topic, event, key })}`;
+      : `"publish":${bodyOf(message, { topic, event, key, readers })}`;
     const path = `/api/v1/schedules${old ? `/${encodeURIComponent(old.id)}` : ""}`;
     await node.ask(old ? "PUT" : "POST", path, `${when.slice(0, -1)},${does}}`);
     notify(`${old ? "Changed" : "Created"} ${name}.`);

@@ -29,10 +29,11 @@ struct Checkpoint: Sendable {
     /// - Version 3 adds schedules.
     /// - Version 4 adds the name hashes of deleted topics.
     /// - Version 5 adds the topic's owner to each settings change.
+    /// - Version 6 adds the readers of schedules.
     ///
     /// The encoder writes the oldest version that can hold the content, so older builds can read the file until the
     /// cluster uses a newer feature.
-    static let version: UInt8 = 5
+    static let version: UInt8 = 6
     fileprivate static let magic: [UInt8] = Array("ROOSTCHK".utf8)
 
     static func name(of sequence: UInt64) -> String { "checkpoint-\(hexadecimal(sequence, digits: 16)).roost" }
@@ -41,6 +42,7 @@ struct Checkpoint: Sendable {
 
     /// The oldest format version that can represent this checkpoint.
     private var lowestVersion: UInt8 {
+        if registry.liveSchedules.contains(where: { $0.readers != nil }) { return 6 }
         if registry.entries.contains(where: \.hasOwnersInChanges) { return 5 }
         return registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
     }

@@ -85,7 +85,7 @@ struct RowHeads: Sendable {
             return readers.include(writer) || displaced?.include(writer) == true
         }
         guard let displaced else { return false }
-        // A schedule cannot send readers, so its owner confirms them.
+        // If a schedule has no readers, its owner confirms those of the row.
         let user = draft.row?.scheduleOwner ?? draft.publisher
         return displaced.include(writer) && displaced.needConfirmation(by: RowHead.writerHash(of: user))
     }

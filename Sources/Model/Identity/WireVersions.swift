@@ -16,7 +16,8 @@
 ///   consumer.
 /// - Version 11: presence entries and requests include the topic's generation and permissions, as known to the sender.
 /// - Version 12: each change to a topic's settings includes the topic's owner.
-/// - Version 13: a node confirms a private mask only if it also has the record that created the topic.
+/// - Version 13: a node confirms a private mask only if it also has the record that created the topic; a schedule can
+///   have readers.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -70,6 +71,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let ownersInChanges: UInt8 = 12
     /// The first version in which a node confirms a private mask only if it also has the topic's creation.
     package static let confirmedCreators: UInt8 = 13
+    /// The first version in which a schedule can name the readers of its row.
+    package static let scheduleReaders: UInt8 = 13
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

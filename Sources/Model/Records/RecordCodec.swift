@@ -2,8 +2,8 @@ extension Record {
     /// The newest version of the record format. Every encoded record starts with its version.
     ///
     /// Each record uses the lowest possible version, so that older nodes can read it. Messages with ``MessageMetadata``
-    /// need version 2, and topic changes that include an owner need version 3.
-    package static let formatVersion: UInt8 = 3
+    /// need version 2, topic changes that include an owner need version 3, and schedules with readers need version 4.
+    package static let formatVersion: UInt8 = 4
 
     /// The format version in which this record is encoded.
     ///
@@ -12,6 +12,7 @@ extension Record {
     /// important change, such as a topic becoming private.
     private var encodedVersion: UInt8 {
         if case .topic(.changed(_, _, _, _, _?)) = body { return 3 }
+        if case .schedule(.created(let schedule)) = body, schedule.readers != nil { return 4 }
         return message?.metadata == nil ? 1 : 2
     }
 
@@ -52,6 +53,7 @@ extension Record {
         let kind = try reader.u8()
         guard version != 2 || kind == 1 else { throw .invalid("metadata in a record that is not a message") }
         guard version != 3 || kind == 2 else { throw .invalid("owner in a record that does not change a topic") }
+        guard version != 4 || kind == 7 else { throw .invalid("readers in a record that is not a schedule") }
         let origin = try reader.origin()
         guard let slot = Slot(index: try reader.u8()) else { throw .invalid("slot") }
         let position = try reader.ordinal()

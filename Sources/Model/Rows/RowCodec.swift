@@ -33,14 +33,16 @@ extension FormerReaders {
 }
 
 extension RowReaders {
-    fileprivate func encode(into writer: inout ByteWriter) {
+    /// Encodes the users and then the groups.
+    func encode(into writer: inout ByteWriter) {
         for names in [users, groups] {
             writer.varint(UInt64(names.count))
             for name in names { writer.string(name) }
         }
     }
 
-    fileprivate static func decode(from reader: inout ByteReader) throws(FormatError) -> RowReaders {
+    /// Decodes what ``encode(into:)`` wrote.
+    static func decode(from reader: inout ByteReader) throws(FormatError) -> RowReaders {
         func names() throws(FormatError) -> [String] {
             var names: [String] = []
             for _ in 0..<(try reader.count(upTo: limit)) { names.append(try reader.string()) }

@@ -27,8 +27,8 @@ extension RowDraft {
         // The table's owner can delete any row, even a row that the owner may not read. Otherwise any user could occupy
         // a key forever, by creating a row with that key and hiding it from the owner.
         if isEnd, !exists || (isHidden && !isByOwnerOrAdmin) { return .failure(.unknown) }
-        // The new row would be public. Do not reuse the deleted row's readers: the table's owner may have deleted the
-        // row to lock them out.
+        // A schedule must not bring back a private row, even with the same readers: the table's owner may have deleted
+        // the row to lock them out.
         if scheduleOwner != nil, !exists, known?.readers != nil { return .failure(.forbidden(.create)) }
         let next: RowReaders?
         switch readers {
@@ -39,6 +39,8 @@ extension RowDraft {
         case .kept: next = exists ? known?.readers : nil
         }
         guard let known else { return .success(RowVersion(revision: 1, readers: next)) }
+        // A schedule's readers were chosen in the past. They must not undo a later removal of a reader.
+        if scheduleOwner != nil, known.readers?.covers(next) == false { return .failure(.forbidden(.update)) }
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }

@@ -105,8 +105,8 @@ package struct RowDraft: Sendable {
     /// If this change deletes the row: the value that the row had before. Subscribers receive this value with the
     /// deletion.
     package var former: FormerRow?
-    /// The owner of the schedule that makes this write; nil for other writes. A schedule cannot set readers, so it must
-    /// not recreate a private row.
+    /// The owner of the schedule that makes this write; nil for other writes. A schedule must not recreate a private
+    /// row, or add readers to one.
     package var scheduleOwner: String?
 
     package init(

@@ -5,6 +5,8 @@ package struct Schedule: Equatable, Sendable {
     package let name: String
     package let timing: Timing
     package let action: Action
+    /// The readers of the row that the action writes. With nil, the row keeps its readers, and a new row is public.
+    package let readers: RowReaders?
     /// The user who created the schedule, with the roles and groups from their token. Each time the action runs, the
     /// node checks what those roles and groups are currently allowed to do.
     package let creator: Principal
@@ -59,11 +61,15 @@ package struct Schedule: Equatable, Sendable {
     /// The maximum size of a schedule in bytes. This includes the group, role and topic names from the creator's token.
     package static let bytes = 16_384
 
-    package init(id: String, name: String, timing: Timing, action: Action, creator: Principal, created: WallTime) {
+    package init(
+        id: String, name: String, timing: Timing, action: Action, readers: RowReaders? = nil, creator: Principal,
+        created: WallTime
+    ) {
         self.id = id
         self.name = name
         self.timing = timing
         self.action = action
+        self.readers = readers
         // Do not copy the token's expiry time, because the schedule outlives its creator's token. Leave out the token's
         // `consume` filters too, because a schedule never consumes messages.
         self.creator = Principal(
@@ -76,6 +82,7 @@ package struct Schedule: Equatable, Sendable {
     var memorySize: Int {
         // Short names and filters take far more space in memory than in encoded form.
         var size = encodedSize + creator.groups.memorySize + creator.roles.memorySize
+        if let readers { size += readers.users.memorySize + readers.groups.memorySize }
         guard let narrowing = creator.narrowing else { return size }
         for filters in [narrowing.read, narrowing.write, narrowing.manage] {
             for filter in filters { size += MemoryLayout<TopicFilter>.stride + filter.memorySize }

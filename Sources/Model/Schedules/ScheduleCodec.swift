@@ -2,7 +2,7 @@ extension ScheduleChange {
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .created(let schedule):
-            writer.u8(1)
+            writer.u8(schedule.readers == nil ? 1 : 3)
             schedule.encode(into: &writer)
         case .removed(let id):
             writer.u8(2)
@@ -12,8 +12,9 @@ extension ScheduleChange {
 
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> ScheduleChange {
         switch try reader.u8() {
-        case 1: return .created(try Schedule.decode(from: &reader))
+        case 1: return .created(try Schedule.decode(from: &reader, hasReaders: false))
         case 2: return .removed(id: try reader.scheduleID())
+        case 3: return .created(try Schedule.decode(from: &reader, hasReaders: true))
         case let action: throw .invalid("schedule change \(action)")
         }
     }
@@ -51,10 +52,11 @@ extension Schedule {
             writer.string(event)
             if let key { writer.string(key) }
         }
+        readers?.encode(into: &writer)
         creator.encode(into: &writer)
     }
 
-    fileprivate static func decode(from reader: inout ByteReader) throws(FormatError) -> Schedule {
+    fileprivate static func decode(from reader: inout ByteReader, hasReaders: Bool) throws(FormatError) -> Schedule {
         let id = try reader.scheduleID()
         let name = try reader.string()
         let created = WallTime(milliseconds: Int64(bitPattern: try reader.u64()))
@@ -79,9 +81,10 @@ extension Schedule {
                 key: kind == 3 ? try reader.string() : nil)
         default: throw .invalid("schedule action")
         }
+        let readers: RowReaders? = hasReaders ? try RowReaders.decode(from: &reader) : nil
         return Schedule(
-            id: id, name: name, timing: timing, action: action, creator: try Principal.decode(from: &reader),
-            created: created)
+            id: id, name: name, timing: timing, action: action, readers: readers,
+            creator: try Principal.decode(from: &reader), created: created)
     }
 }
 

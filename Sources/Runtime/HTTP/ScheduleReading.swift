@@ -13,7 +13,8 @@ enum ScheduleReading {
             throw .invalidMessage("\"name\" is missing; it must be a string of 1 to \(Schedule.nameBytes) bytes")
         }
         let schedule = Schedule(
-            id: id, name: name, timing: try timing(body), action: try action(body), creator: creator, created: time)
+            id: id, name: name, timing: try timing(body), action: try action(body), readers: try readers(body),
+            creator: creator, created: time)
         guard schedule.encodedSize <= Schedule.bytes else {
             throw .invalidMessage(
                 "the schedule has \(schedule.encodedSize) bytes with its creator's groups, roles and topics; the limit "
@@ -60,9 +61,6 @@ enum ScheduleReading {
             guard let message = view["message"] else {
                 throw .invalidMessage("\"message\" is missing in \"publish\"; it may be any JSON value")
             }
-            guard view["readers"]?.isNull ?? true else {
-                throw .invalidMessage("a schedule cannot set \"readers\"; write the row with its readers first")
-            }
             return .publish(
                 topic: try RequestReading.topicName(topic), payload: Array(message.bytes),
                 event: try RequestReading.string(view, "event") ?? "new-message",
@@ -72,6 +70,16 @@ enum ScheduleReading {
                 "\"query\" and \"publish\" are missing; give {\"sql\": …} or {\"topic\": …, \"message\": …}")
         case (_?, _?): throw .invalidMessage("give \"query\" or \"publish\", not both")
         }
+    }
+
+    private static func readers(_ body: JSONView) throws(Refusal) -> RowReaders? {
+        guard let publish = try object(body, "publish") else { return nil }
+        // Other unknown attributes are ignored, but these mistakes could make a private row public.
+        guard body["readers"] == nil, publish["reader"] == nil, publish["Readers"] == nil else {
+            throw .invalidMessage("a row's readers must be in the attribute \"readers\" inside \"publish\"")
+        }
+        guard case .changed(let given) = try RowDraft.Readers(publish["readers"]) else { return nil }
+        return given
     }
 
     private static func object(_ body: JSONView, _ name: String) throws(Refusal) -> JSONView? {
@@ -109,12 +117,26 @@ extension JSONWriter {
             if let messageKey { strings([("key", messageKey)]) }
             key("message")
             raw(payload)
+            if let readers = schedule.readers {
+                key("readers")
+                beginObject()
+                nameList("users", readers.users)
+                nameList("groups", readers.groups)
+                endObject()
+            }
             endObject()
         }
         strings([("owner", schedule.creator.user), ("created", Timestamp.text(schedule.created))])
         key("next")
         if let due = schedule.due(after: now) { string(Timestamp.text(due)) } else { null() }
         endObject()
+    }
+
+    private mutating func nameList(_ member: StaticString, _ names: [String]) {
+        key(member)
+        beginArray()
+        for name in names { string(name) }
+        endArray()
     }
 
     private mutating func strings(_ members: [(StaticString, String)]) {

@@ -34,6 +34,11 @@ extension Engine {
     /// - Parameter id: the schedule to replace. Its removal is written in the same batch as `change`, so other nodes
     ///   see both at about the same time.
     private func write(_ change: ScheduleChange, replacing id: String? = nil) async -> Result<Void, Refusal> {
+        if case .created(let schedule) = change, schedule.readers != nil,
+            let refusal = await refusalOfOldVersions(WireVersions.scheduleReaders, "schedules can have readers")
+        {
+            return .failure(refusal)
+        }
         if let reason = ledger.unavailableReason { return .failure(.unavailable(reason)) }
         let now = settings.clock().wall
         let outcome: Result<UInt64, Refusal> = ledger.sequence(from: nil) { sequencer, batch in

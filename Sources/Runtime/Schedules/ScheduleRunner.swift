@@ -74,7 +74,7 @@ final class ScheduleRunner: Sendable {
     private func withCurrentRights(_ firing: Scheduler.Firing) -> Scheduler.Firing {
         let stored = firing.schedule
         let schedule = Schedule(
-            id: stored.id, name: stored.name, timing: stored.timing, action: stored.action,
+            id: stored.id, name: stored.name, timing: stored.timing, action: stored.action, readers: stored.readers,
             creator: engine.users.value.restricting(stored.creator), created: stored.created)
         return Scheduler.Firing(schedule: schedule, due: firing.due)
     }
@@ -195,6 +195,7 @@ final class ScheduleRunner: Sendable {
         var publish = publish
         publish.messageID = firing.schedule.firingID(due: firing.due)
         publish.publisher = Schedule.publisher
+        if let readers = firing.schedule.readers { publish.readers = .changed(readers) }
         publish.scheduledAt = engine.ledger.read { $0.registry.creationTime(of: firing.schedule) }
         let durability = engine.ledger.read { $0.registry.topic(publish.topic)?.durability }
         publish.acknowledgement = durability == .memory ? .accepted : .stored

@@ -116,6 +116,14 @@ struct ScheduleOptions: ParsableArguments {
     @Option(help: "The event name of the message.")
     var event: String?
 
+    @Option(help: ArgumentHelp("A user who may read the table row. Can be repeated.", valueName: "user"))
+    var reader: [String] = []
+
+    @Option(help: ArgumentHelp("A group that may read the table row. Can be repeated.", valueName: "group"))
+    var readerGroup: [String] = []
+
+    private var hasReaders: Bool { !reader.isEmpty || !readerGroup.isEmpty }
+
     func validate() throws {
         guard (cron == nil) != (every == nil) else { throw ValidationError("Give one of --cron and --every.") }
         guard (query == nil) != (publish == nil) else {
@@ -124,6 +132,7 @@ struct ScheduleOptions: ParsableArguments {
         guard (publish == nil) == (message == nil) else {
             throw ValidationError("--publish and --message go together.")
         }
+        if hasReaders, publish == nil { throw ValidationError("--reader and --reader-group need --publish.") }
         guard every.map({ $0.isFinite && $0 >= 1 && $0 <= 31_536_000 }) ?? true else {
             throw ValidationError("--every must be 1 to 31536000 seconds.")
         }
@@ -147,6 +156,18 @@ struct ScheduleOptions: ParsableArguments {
         writer.key(query == nil ? "publish" : "query")
         writer.beginObject()
         write([("sql", query), ("topic", publish), ("key", key), ("event", event)])
+        if hasReaders {
+            writer.key("readers")
+            writer.beginObject()
+            let lists: [(StaticString, [String])] = [("users", reader), ("groups", readerGroup)]
+            for (member, names) in lists {
+                writer.key(member)
+                writer.beginArray()
+                for name in names { writer.string(name) }
+                writer.endArray()
+            }
+            writer.endObject()
+        }
         if let message {
             writer.key("message")
             if let value = try? JSONView(parsing: Array(message.utf8)) {

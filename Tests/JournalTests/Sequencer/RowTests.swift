@@ -243,6 +243,16 @@ struct RowTests {
         #expect(refusal == .rowNeedsReaders)
     }
 
+    @Test("does not let a schedule undo the removal of a reader")
+    func scheduleAfterRemoval() throws {
+        var pair = try makePair()
+        let run = scheduledWrite(by: "ann", for: ["ann", "bob"])
+        let drafts = [run, run, write(by: "ann", for: ["ann"]), run]
+        let refusals: [SequencerRefusal?] = drafts.map { pair.publish($0, on: 0) }
+        let expected: [SequencerRefusal?] = [nil, nil, nil, .rowForbidden(.update)]
+        #expect(refusals == expected)
+    }
+
     @Test("does not ask for readers after a reader or an admin has shared a row", arguments: ["bob", "root"], [0, 1])
     func sharing(user: String, node: Int) throws {
         var pair = try makePair()

@@ -98,6 +98,7 @@ extension Record {
         case .departure: WireVersions.departures
         case .message(let message) where message.metadata != nil: WireVersions.contentTypes
         case .message(let message) where message.row != nil: WireVersions.rows
+        case .schedule(.created(let schedule)) where schedule.readers != nil: WireVersions.scheduleReaders
         case .schedule: WireVersions.schedules
         case .purge: WireVersions.purges
         case .message, .topic, .member: WireVersions.spoken.lowest
