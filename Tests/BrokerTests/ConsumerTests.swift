@@ -231,6 +231,29 @@ struct ConsumerTests {
         #expect(refusals == [false, true, false])
     }
 
+    @Test("holds back its will while the node is fenced", arguments: [0, 60])
+    func fencedWill(expirySeconds: Int) {
+        let client = bench.open(0)
+        var options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(expirySeconds), window: 1)
+        options.will = LastWill(Command.Publish(topic: topic("a"), payload: [48]), delay: .zero)
+        bench.send(.consumer(.open(options)), from: client)
+        replicate()
+        func countWillsLater() -> Int {
+            for _ in 0..<3 {
+                replicate()
+                bench.wait(.seconds(1))
+            }
+            return bench.ledger.records.filter { $0.record.message?.topic.text == "a" }.count
+        }
+        bench.ledger.fenceReason = "stalled"
+        bench.close(client)
+        let whileFenced = countWillsLater()
+        bench.ledger.fenceReason = nil
+        let afterwards = countWillsLater()
+        #expect(whileFenced == 0)
+        #expect(afterwards == 1)
+    }
+
     @Test("waits between two saves of a large record")
     func pacedSaves() {
         let client = open(0)

@@ -18,6 +18,7 @@ final class TestLedger: Ledger {
     var fullTopics: Set<TopicName> = []
     var memberCount = 1
     var isMailboxFilling = false
+    var fenceReason: String?
     /// Runs once, just before the next publish, change or deletion. It stands for another loop that writes first.
     var beforeWrite: (() -> Void)?
     /// Like ``beforeWrite``, but runs before every publish.

@@ -472,6 +472,7 @@ package struct ConsumerDirectory {
         // restarted since then, the live node with the lowest id takes over.
         guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
+        if hasFencedWill(record) { return reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
         if writer == ledger.origin { return cleanUp(record, &turn) }
         guard reviews.allowsTakeover(of: key, runningClaims: claims.count, &turn) else { return }
         startClaim(key, for: nil, &turn)
@@ -483,6 +484,9 @@ package struct ConsumerDirectory {
         if record.key.isGroup { return isInUse(record.key) ? nil : now }
         return record.status == .held ? now : record.since + min(record.expiry, record.will?.delay ?? record.expiry)
     }
+
+    /// Whether the record has a will that must wait until the node's fence lifts. See ``Ledger/fenceReason``.
+    private func hasFencedWill(_ record: ConsumerRecord) -> Bool { record.will != nil && ledger.fenceReason != nil }
 
     private func isInUse(_ group: ConsumerKey) -> Bool {
         usersOfGroups[group] != nil || table.isReferenced(group)
@@ -498,7 +502,12 @@ package struct ConsumerDirectory {
             record.version = ConsumerRecord.Version(term: record.version.term + 1, writer: ledger.origin)
         }
         do throws(Refusal) {
-            try applyDeadlines(to: &record, at: turn.now.wall)
+            if hasFencedWill(record) {
+                // Store the consumer's last progress now. A later review publishes the will.
+                record.release(at: turn.now.wall)
+            } else {
+                try applyDeadlines(to: &record, at: turn.now.wall)
+            }
             if record.key.isGroup, !isInUse(record.key) { record.end(at: turn.now.wall) }
             _ = try table.write(record).get()
         } catch {

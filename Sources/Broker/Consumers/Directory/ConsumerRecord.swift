@@ -141,6 +141,8 @@ package struct StoredWill: Sendable {
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.
     func publish(to ledger: any Ledger) throws(Refusal) {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
+        // A fenced node may have outdated permissions, but its ledger would accept the will as an internal record.
+        if let reason = ledger.fenceReason { throw .unavailable(reason) }
         // Publish the will message even if there is no room to store it as the retained message.
         if draft.isRetained { _ = ledger.retain(draft, generation: generation) }
         let draft = draft.with(generation: generation)
