@@ -128,6 +128,59 @@ struct ConsumerMemoryTests {
         #expect(deliveries.count == 201)
     }
 
+    @Test("starts an unconfirmed subscription when it closes only if there is memory", arguments: [false, true])
+    func pendingSubscription(isShort: Bool) {
+        for number in 0..<1_000 { bench.create("t/\(number)") }
+        let client = subscriber(to: ["a"])
+        let wanted = ConsumerSubscription(.init(filter("t/#")), guarantee: .atLeastOnce)
+        bench.send(.consumer(.subscribe([wanted])), from: client)
+        close(client, isShort: isShort)
+        bench.publish("a", "7")
+        bench.publish("t/0", "8")
+        bench.deliver()
+        let expected: [String] = isShort ? ["7"] : ["7", "8"]
+        #expect(payloadsAfterResuming() == expected)
+    }
+
+    @Test("returns to its last save if it is large and closes in a shortage", arguments: [1, 20_000], [false, true])
+    func finalState(bytes: Int, isShort: Bool) {
+        let client = subscriber(to: ["a"])
+        bench.send(.consumer(.setState([UInt8](repeating: 0, count: bytes))), from: client)
+        replicate()
+        bench.publish("a", "7")
+        bench.publish("a", "8")
+        bench.deliver()
+        bench.send(.consumer(.acknowledge(1)), from: client)
+        close(client, isShort: isShort)
+        let expected: [String] = isShort && bytes > 1 ? ["7", "8"] : ["8"]
+        #expect(payloadsAfterResuming() == expected)
+    }
+
+    @Test("keeps an unsaved enqueued message if it closes in a shortage")
+    func enqueuedMessage() {
+        bench.publish("a", "7")
+        let item = bench.ledger.records[bench.ledger.records.count - 1]
+        bench.deliver()
+        let client = subscriber(to: ["a"])
+        bench.send(.consumer(.setState([UInt8](repeating: 0, count: 20_000))), from: client)
+        replicate()
+        bench.send(.consumer(.enqueue(item, .atLeastOnce, tag: [1])), from: client)
+        close(client, isShort: true)
+        #expect(payloadsAfterResuming() == ["7"])
+    }
+
+    private func close(_ client: ConnectionID, isShort: Bool) {
+        memory.isShort = isShort
+        bench.close(client)
+        replicate()
+        memory.isShort = false
+    }
+
+    private func payloadsAfterResuming() -> [String] {
+        let deliveries: [String] = bench.lines(open(1)).filter { $0.hasPrefix("#") }
+        return deliveries.map { (line: String) -> String in String(line.split(separator: " ")[1]) }.sorted()
+    }
+
     @Test("waits for memory before it loads a large backlog")
     func largeBacklog() {
         store(alsoFollowing: [], missing: String(repeating: "7", count: 20_000))

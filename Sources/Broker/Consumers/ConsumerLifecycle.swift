@@ -151,7 +151,7 @@ final class ConsumerLifecycle {
         _ turn: inout Turn
     ) {
         if consumer.connection != nil, !consumer.isOutOfMemory { startPendingSubscriptions(consumer, &turn) }
-        var snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
+        var snapshot = finalSnapshot(of: consumer)
         if let deleted = deletedSnapshots.removeValue(forKey: consumer.id),
             refusal == Refusal.shortOfMemory || consumer.isOutOfMemory
         {
@@ -170,6 +170,19 @@ final class ConsumerLifecycle {
         consumer.steps = []
         for deadline in ConsumerDeadline.allCases { turn.cancel(.consumer(consumer.id, deadline)) }
         consumers.remove(consumer, reopenDispatcherAfter: context.settings.groups.retryDelay, &turn)
+    }
+
+    /// The state to store for a closing consumer; nil if the directory must keep the last saved state.
+    ///
+    /// Thousands of consumers can close at once, and their snapshots wait in the directory's queue. So a large snapshot
+    /// is dropped if the node has no memory for it. The last saved state has every confirmed subscription, and its
+    /// cursors lead to all later messages, except for those from an `enqueue` command.
+    private func finalSnapshot(of consumer: Consumer) -> ConsumerSnapshot? {
+        guard consumer.isOpen, consumer.isDurable else { return nil }
+        let snapshot = consumer.snapshot(isFinal: true).snapshot
+        let size = snapshot.progress.count
+        if size <= ConsumerLimits.smallBytes || context.hasMemory(size) { return snapshot }
+        return consumer.window.hasUnsavedEnqueued ? snapshot : nil
     }
 
     func evict(_ consumer: Consumer, _ turn: inout Turn) {
@@ -419,8 +432,10 @@ final class ConsumerLifecycle {
     /// Starts the pending subscriptions of a closing consumer, so that they are saved with the consumer. A subscription
     /// can still be pending if the client subscribed and then disconnected without waiting for the reply.
     ///
-    /// To keep the event loop responsive, this method checks at most `namesPerTurn` topic names.
+    /// To keep the event loop responsive, this method checks at most `namesPerTurn` topic names. It starts nothing
+    /// while the node has no memory for new subscriptions.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
+        guard !consumer.steps.isEmpty, context.hasMemory(Session.subscriptionBytes) else { return }
         var budget = context.settings.topics.namesPerTurn
         for step in consumer.steps where budget > 0 {
             if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }

@@ -226,6 +226,9 @@ package struct DeliveryWindow {
         return (sent + Array(queued.prefix(Self.storedLimit - sent.count))).sorted { $0.id.serial < $1.id.serial }
     }
 
+    /// Whether a delivery from an `enqueue` command, such as a retained message, has not been saved yet.
+    var hasUnsavedEnqueued: Bool { deliveries.values.contains { !$0.tag.isEmpty && $0.id.serial > savedThrough } }
+
     mutating func markSaved(through serial: UInt64) { savedThrough = max(savedThrough, serial) }
 
     /// Queues deliveries that were restored from storage. Each delivery keeps the number that it had before. The caller
