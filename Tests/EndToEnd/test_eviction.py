@@ -147,6 +147,23 @@ def test_the_copies_of_one_message_do_not_exceed_the_limit_by_much(monkeypatch, 
 
 
 @needs_openssl
+@pytest.mark.parametrize("count, sharers, size", [(200, 2, 1_000_000), (900, 1, 64_000)], ids=["pairs", "queued"])
+def test_a_fan_out_stops_making_copies_in_a_critical_shortage(monkeypatch, tmp_path, count, sharers, size):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+
+    def subscriber(secure, number):
+        return graphql_subscriber(secure, number // sharers)
+
+    def encodings():
+        with contextlib.suppress(OSError):  # a node that is short of memory may reset the connection
+            return node.metric("roost_event_encodings_total")
+
+    with crowded_node(tmp_path, subscriber, count) as (node, _), contextlib.closing(Wire(node)) as wire:
+        wire.say("publish", id="large", topicName="large", message="x" * size)
+        assert eventually("the fan-out has ended", encodings) < count // sharers
+
+
+@needs_openssl
 def test_a_large_message_arrives_intact_over_tls(tmp_path):
     with crowded_node(tmp_path, tls_subscriber, 2) as (node, streams):
         publish_megabyte(node)

@@ -500,10 +500,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Writes a large event. The event loop encodes the body only once for all its clients that use the same format.
     func write(_ parts: EventParts) {
-        let isShared = loop.encoder.hasBody(of: parts, window: window)
-        let body = loop.encoder.body(of: parts, window: window, counting: &loop.counters)
+        guard let (body, sharedBytes) = loop.bodyOrEvict(self, of: parts, window: window) else { return }
         // Only the body can be shared. The head and the tail are this connection's own.
-        write(buffers: frame(parts, around: body), sharedBytes: isShared ? body.bytes.count : 0)
+        write(buffers: frame(parts, around: body), sharedBytes: sharedBytes)
     }
 
     /// Performs steps that the protocol adapter produced without a request from the client. Their output does not count

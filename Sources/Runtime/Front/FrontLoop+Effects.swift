@@ -86,10 +86,13 @@ extension FrontLoop {
 
     /// Encodes and writes a notice, even if the client is congested.
     func write(_ notice: Notice, to connection: ConnectionID) {
-        switch sessions.owner(of: connection) {
+        guard let owner = sessions.owner(of: connection), let receiver = owner.client else { return }
+        let mark = heapMeter.beginStep()
+        defer { checkMemory(afterDeliveringTo: receiver, since: mark) }
+        switch owner {
         case .client(let client): client.notify(notice)
         case .branch(let client, let branch): client.notify(notice, on: branch)
-        case .httpCall, nil: break
+        case .httpCall: break
         }
     }
 

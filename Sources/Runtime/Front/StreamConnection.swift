@@ -69,8 +69,9 @@ final class StreamConnection: ClientConnection {
         guard head == nil, notice.hasLargeMessage, let parts = stream.parts(of: notice) else {
             return perform(stream.steps(for: notice, on: nil))
         }
-        let body = loop.encoder.body(of: parts, window: nil, counting: &loop.counters)
-        write(buffers: body.buffers(head: parts.head, tail: parts.tail + stream.ending(of: parts.item)))
+        guard let (body, sharedBytes) = loop.bodyOrEvict(self, of: parts, window: nil) else { return }
+        let buffers = body.buffers(head: parts.head, tail: parts.tail + stream.ending(of: parts.item))
+        write(buffers: buffers, sharedBytes: sharedBytes)
     }
 
     override func reply(_ reply: Reply, to reference: RequestReference) {

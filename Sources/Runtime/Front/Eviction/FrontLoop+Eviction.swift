@@ -1,4 +1,5 @@
 import Broker
+import Dialects
 import Model
 import NIOCore
 import NIOSSL
@@ -30,6 +31,8 @@ extension FrontLoop {
     /// The node never refuses a connection's input while that input uses fewer bytes than this, even if memory is
     /// critically short. Unused buffer space counts too, and decompressing a message counts as 48 KiB.
     private static let smallInputBytes = 4_096
+    /// In a critical shortage, a delivery that cannot be sent yet must keep fewer bytes than this.
+    private static let smallDeliveryBytes = 1_024
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
@@ -105,17 +108,49 @@ extension FrontLoop {
 
     /// Closes a client's connection if the node is short of memory (see ``BufferGuard``) and much of the client's
     /// output is unsent. The client is not told why, because its socket is full. Call this after writing to the
-    /// client's channel.
+    /// client's channel. In a critical shortage, any unsent byte is too much, because it keeps its whole buffer alive.
     ///
     /// - Parameter isShared: whether other connections hold the same bytes. If so, closing this one would free nothing.
     func checkMemory(afterWriting byteCount: Int, isShared: Bool, to client: ClientConnection) {
         guard isInEmergency(afterBuffering: byteCount), !isShared, let transport = client.transport,
             case .channel(let context) = transport,
-            transport.bufferedBytes >= EvictionOrder.largeBytes
+            transport.bufferedBytes >= (bufferGuard?.isCritical == true ? 1 : EvictionOrder.largeBytes)
         else { return }
         recordEmergencyEnd(of: client)
         if let descriptor = transport.descriptor { SocketMemory.reset(descriptor) }
         closeAtOnce(context.channel)
+    }
+
+    /// Whether the shortage is critical, so that deliveries must not keep new copies. Cheap while there is no shortage.
+    func mustAvoidCopies() -> Bool { bufferGuard?.isCritical == true && !hasMemory(for: 0) }
+
+    /// Checks what the delivery of one message or notice has really allocated. In a critical shortage, the client's own
+    /// output must not wait for the end of the fan-out: the socket accepts it now, or the connection is closed.
+    ///
+    /// - Parameter mark: the result of ``HeapMeter/beginStep()`` before the delivery.
+    func checkMemory(afterDeliveringTo client: ClientConnection, since mark: Int) {
+        let keptBytes = heapMeter.growth(since: mark)
+        guard keptBytes > 0 else { return }
+        measureIfHeapHasGrown()
+        guard mustAvoidCopies(), client.stage == .open, let connection = client.connection else { return }
+        if client.isOutputHeld || client.backlog?.isWriting == false {
+            if keptBytes >= Self.smallDeliveryBytes { evictSoon(connection) }
+        } else if client.outbound.unsharedBytes >= Outbound.shortWrite {
+            client.sendQueue()
+        }
+    }
+
+    /// Returns the body of a large event for a client, and how many of its bytes earlier receivers share. If the node
+    /// has no memory for yet another copy of the message, evicts the client and returns nil.
+    func bodyOrEvict(
+        _ client: ClientConnection, of parts: EventParts, window: DeflateWindow?
+    ) -> (body: SharedBody, sharedBytes: Int)? {
+        if let known = encoder.cachedBody(of: parts, window: window) { return (known, known.bytes.count) }
+        if mustAvoidCopies(), encoder.hasManyBodies(of: parts.item) {
+            if let connection = client.connection { evictSoon(connection) }
+            return nil
+        }
+        return (encoder.encodeBody(of: parts, window: window, counting: &counters), 0)
     }
 
     /// Resets a connection if socket buffers fill the node's memory (see ``SendGuard``), and its socket holds output.

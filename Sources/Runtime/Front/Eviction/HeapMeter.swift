@@ -44,6 +44,9 @@ package final class HeapMeter: GrowthMeter {
 
     package func beginStep() -> Int { balance &- countedBytes }
 
+    /// The bytes that the loop has kept since ``beginStep()`` returned `mark`, except in steps that have ended.
+    func growth(since mark: Int) -> Int { balance &- countedBytes &- mark }
+
     package func endStep(_ mark: Int) -> Bool {
         let growth = balance &- countedBytes &- mark
         countedBytes &+= growth

@@ -72,6 +72,9 @@ package struct BodyCache {
     /// ``WireBytes``). The metrics show when the cache overflows. If the cache counted compressed sizes, an attacker
     /// could work them out from the metrics.
     package static let byteLimit = 16 << 20
+    /// In a critical memory shortage, a message gets no further body once it has this many, or once they take this many
+    /// bytes. The first few are allowed, because thousands of receivers may share each of them.
+    private static let shortageLimit = (bodies: 8, bytes: 4 << 20)
 
     private struct Entry {
         let item: Sequenced
@@ -91,6 +94,16 @@ package struct BodyCache {
     /// Returns the body of an event for clients with the compression window `window`; nil if it is not cached.
     package func body(of parts: EventParts, window: DeflateWindow?) -> SharedBody? {
         entries.last { $0.window == window && $0.encoding == parts.body && Self.isSame($0.item, parts.item) }?.body
+    }
+
+    /// Whether a message has all the bodies that it may have in a critical memory shortage.
+    func hasManyBodies(of item: Sequenced) -> Bool {
+        var (bodies, bytes) = (0, 0)
+        for entry in entries where Self.isSame(entry.item, item) {
+            bodies += 1
+            bytes += entry.body.bytes.uncompressedSize
+        }
+        return bodies >= Self.shortageLimit.bodies || bytes >= Self.shortageLimit.bytes
     }
 
     package mutating func insert(_ body: SharedBody, of parts: EventParts, window: DeflateWindow?) {

@@ -124,7 +124,7 @@ extension ClientConnection {
 
     /// Writes the queued output directly to the socket. Whatever does not fit is handed to the NIO channel, which sends
     /// it later.
-    private func sendQueue() {
+    func sendQueue() {
         guard !isOutputHeld, !outbound.isWritingToChannel else { return }
         guard outbound.isDirect, let descriptor = outbound.descriptor else { return writeToChannel() }
         while !outbound.queue.isEmpty {

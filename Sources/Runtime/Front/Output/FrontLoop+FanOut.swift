@@ -37,17 +37,21 @@ extension FrontLoop {
     /// Adds a message to the output queue of one subscriber. The bytes in `event` are the same for all subscribers, so
     /// this method adds what differs: the subscription ID, or the cursor of an event stream.
     private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
+        guard let receiver = owner.client else { return }
+        let mark = heapMeter.beginStep()
+        defer { checkMemory(afterDeliveringTo: receiver, since: mark) }
         var (bytes, isShared) = (event.bytes, true)
         if case .branch(let client, let branch) = owner, let form = client.form(of: branch) {
             // Avoid copying a large message: queue it as it is, with separate buffers for the text before and after it.
             // A small message is copied into one frame, together with the subscription ID.
             guard !event.item.isLarge else { return client.write(EventParts(event.item, in: form)) }
-            bytes = encoder.frame(of: &event, in: form, window: client.window, counting: &counters)
+            let mayCache = !mustAvoidCopies()
+            bytes = encoder.frame(of: &event, in: form, window: client.window, mayCache: mayCache, counting: &counters)
             isShared = false
         }
-        guard let bytes, let client = owner.client else { return }
-        client.write(bytes, isShared: isShared)
-        client.writeEnding(of: event.item)
+        guard let bytes else { return }
+        receiver.write(bytes, isShared: isShared)
+        receiver.writeEnding(of: event.item)
     }
 
     /// Returns the batch that collects the unsent output for a list of subscribers. Creates the batch if necessary.

@@ -77,9 +77,11 @@ final class MessageEncoder {
     }
 
     /// Returns a frame that contains the message and the ID of one subscription. The `event` argument caches the
-    /// encoded message and the frame, so that other subscriptions can reuse them.
+    /// encoded message and the frame, so that other subscriptions can reuse them. If `mayCache` is false, that cache
+    /// does not grow.
     func frame(
-        of event: inout SharedEvent, in form: BranchForm, window: DeflateWindow?, counting counters: inout FrontCounters
+        of event: inout SharedEvent, in form: BranchForm, window: DeflateWindow?, mayCache: Bool,
+        counting counters: inout FrontCounters
     ) -> WireBytes {
         let key = BranchFrameKey(form: form, window: window)
         if let known = event.branchFrames[key] { return known }
@@ -89,10 +91,10 @@ final class MessageEncoder {
         } else {
             counters[.encodings] += 1
             body = form.body.encode(event.item)
-            event.branchBodies[form.body] = body
+            if mayCache { event.branchBodies[form.body] = body }
         }
         let frame = compressor.frame(form.body.opcode, form.text(around: body), window: window, counting: &counters)
-        event.branchFrames[key] = frame
+        if mayCache { event.branchFrames[key] = frame }
         return frame
     }
 
@@ -110,10 +112,9 @@ final class MessageEncoder {
         window != nil && compressor.compresses(message)
     }
 
-    /// Returns the body of a large event from the cache. On a cache miss, encodes and compresses the body, and caches
-    /// it.
-    func body(of parts: EventParts, window: DeflateWindow?, counting counters: inout FrontCounters) -> SharedBody {
-        if let known = bodyCache.body(of: parts, window: window) { return known }
+    /// Encodes and compresses the body of a large event, and caches it.
+    func encodeBody(of parts: EventParts, window: DeflateWindow?, counting counters: inout FrontCounters) -> SharedBody
+    {
         counters[.encodings] += 1
         let text = parts.body.encode(parts.item)
         let compressed = compressor.compress(text, window: window, counting: &counters)
@@ -122,10 +123,13 @@ final class MessageEncoder {
         return body
     }
 
-    /// Whether the body of a large event is already encoded, so that another client can share it.
-    func hasBody(of parts: EventParts, window: DeflateWindow?) -> Bool {
-        bodyCache.body(of: parts, window: window) != nil
+    /// Returns the body of a large event if it is already encoded, so that another client can share it.
+    func cachedBody(of parts: EventParts, window: DeflateWindow?) -> SharedBody? {
+        bodyCache.body(of: parts, window: window)
     }
+
+    /// See ``BodyCache/hasManyBodies(of:)``.
+    func hasManyBodies(of item: Sequenced) -> Bool { bodyCache.hasManyBodies(of: item) }
 
     // MARK: Limits
 
