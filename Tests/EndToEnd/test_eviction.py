@@ -10,7 +10,7 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import evicted, frame, narrow_connection, raw
+from crowd import DISCONNECTED, evicted, frame, narrow_connection, raw
 from test_floods import dial
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -155,7 +155,7 @@ def test_a_fan_out_stops_making_copies_in_a_critical_shortage(monkeypatch, tmp_p
         return graphql_subscriber(secure, number // sharers)
 
     def encodings():
-        with contextlib.suppress(OSError):  # a node that is short of memory may reset the connection
+        with contextlib.suppress(*DISCONNECTED):  # a node that is short of memory may reset the connection
             return node.metric("roost_event_encodings_total")
 
     with crowded_node(tmp_path, subscriber, count) as (node, _), contextlib.closing(Wire(node)) as wire:
