@@ -16,8 +16,8 @@
 ///   consumer.
 /// - Version 11: presence entries and requests include the topic's generation and permissions, as known to the sender.
 /// - Version 12: each change to a topic's settings includes the topic's owner.
-/// - Version 13: a node confirms a private mask only if it also has the record that created the topic; a schedule can
-///   have readers.
+/// - Version 13: a node confirms a private mask only if it also has the record that created the topic.
+/// - Version 14: a schedule can have readers.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -25,7 +25,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...13)
+    package static let spoken = WireVersions(2...14)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -72,7 +72,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The first version in which a node confirms a private mask only if it also has the topic's creation.
     package static let confirmedCreators: UInt8 = 13
     /// The first version in which a schedule can name the readers of its row.
-    package static let scheduleReaders: UInt8 = 13
+    package static let scheduleReaders: UInt8 = 14
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound
