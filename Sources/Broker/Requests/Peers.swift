@@ -9,7 +9,7 @@ package struct Peers {
     private(set) var unreachable = UnreachableNodes()
     /// Nodes that cannot write records to disk.
     private(set) var unwritable: [NodeID] = []
-    /// Nodes that are considered dead, but have recently exchanged frames with this node.
+    /// Nodes that were recently in contact with this node, but are considered dead or have not reported their epoch.
     private(set) var stillHeard: [NodeID] = []
     /// For each node, which of its past runs are fully replicated. A run lasts from the start of the node's process
     /// until it exits.

@@ -467,7 +467,11 @@ package struct Replication {
 
     /// The peers that are considered alive.
     package var livingPeers: LivingPeers {
-        let stillHeard: [NodeID] = lanes.filter { !$0.isGivenUp && !living.contains($0.peer) }.map { $0.peer }
+        var stillHeard: [NodeID] = []
+        for lane in lanes where !lane.isGivenUp {
+            // A peer that has just started is not in `runs` until its epoch arrives, but it may already serve clients.
+            if lane.epoch == nil || !living.contains(lane.peer) { stillHeard.append(lane.peer) }
+        }
         return LivingPeers(
             runs: lanes.compactMap { $0.isReachable && living.contains($0.peer) ? $0.run : nil },
             unreachable: living.filter { peer in index(of: peer).map { lanes[$0].isSilent } ?? true }.sorted(),

@@ -220,6 +220,18 @@ struct PeerMessageTests {
         }
     }
 
+    @Test("may be expected from a restarted peer before its epoch is known")
+    func restartedPeer() {
+        var bench = bench()
+        let right = bench.right.id
+        bench.upgradeRight()
+        #expect(bench.left.replication.livingPeers.runs.isEmpty)
+        #expect(bench.left.replication.livingPeers.stillHeard == [right])
+        bench.runUntilIdle()
+        #expect(bench.left.replication.livingPeers.runs.count == 1)
+        #expect(bench.left.replication.livingPeers.stillHeard.isEmpty)
+    }
+
     @Test("may be expected from a dead peer for as long as its frames arrive")
     func deadButHeard() {
         var bench = bench()
