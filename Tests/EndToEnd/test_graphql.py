@@ -229,6 +229,12 @@ def test_queries_over_http(node, topic):
     assert node.call("PUT", "/graphql")[0] == 405
 
 
+def test_create_topic_returns_the_statistics_of_the_new_topic(node, topic):
+    query = "mutation ($t: String!) { createTopic(name: $t) { name messages bytes } }"
+    answer = node.call("POST", "/graphql", {"query": query, "variables": {"t": topic}})
+    assert answer == (200, {"data": {"createTopic": {"name": topic, "messages": 0, "bytes": 0}}})
+
+
 def test_graphql_over_http_needs_a_token_if_the_node_requires_one(guarded):
     guarded.token, kept = None, guarded.token
     try:

@@ -31,7 +31,7 @@ struct GraphQLExecution: Sendable {
 
     /// A command that the broker must answer before a field can be resolved.
     struct PendingCommand: Sendable {
-        /// The path of the field in the response.
+        /// The path of the field in the response. It ends in an empty key if the fields of an object share the reply.
         let path: [GraphQLError.PathPart]
         let command: Command
     }
@@ -190,7 +190,8 @@ struct GraphQLExecution: Sendable {
         switch try object.resolve(field, GraphQLArguments(values: arguments)) {
         case .value(let value): return value
         case .ask(let command, let isOfObject):
-            let key = isOfObject ? path : fieldPath
+            // `path` itself may already hold the reply that produced the object. No field has an empty key.
+            let key: [GraphQLError.PathPart] = isOfObject ? path + [GraphQLError.PathPart.key("")] : fieldPath
             guard let reply = replies[key] else {
                 if missingPaths.insert(key).inserted { missing.append(PendingCommand(path: key, command: command)) }
                 return nil
