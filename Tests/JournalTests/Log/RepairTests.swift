@@ -93,6 +93,24 @@ struct RepairTests {
         }
     }
 
+    @Test("restores a record only once if it arrives twice")
+    mutating func repeatedAnswer() throws {
+        var holder = try filled()
+        let whole = shown(try holder.history())
+        let healthy = storage.contents
+        let damaged = MemoryStorage(healthy)
+        damaged.cut(segments[1], to: 35)
+        var log = try Log.open(damaged, settings: .small).log
+        let found = try log.enableRepairs()
+        #expect(!found.missing.isEmpty)
+        for run in found.missing {
+            let chunk = try holder.scan(JournalRead(run, from: 0, byteLimit: 1 << 20))
+            for case .record(let record) in chunk.items { log.repair([record]) }
+        }
+        try answer(found, from: healthy, to: &log)
+        #expect(shown(try log.history()) == whole)
+    }
+
     @Test("detects at the start that a closed segment was truncated, and is repaired")
     mutating func everyLength() throws {
         var first = try filled()

@@ -153,7 +153,11 @@ extension Log {
         var elsewhere: [Record] = []
         var waiting: [(record: Record, parts: ClosedRange<Int>, last: LastLocation)] = []
         var used: Set<UInt64> = []
+        var seen: Set<RecordIdentity> = []
         for record in damage.found where !isEnded(record) {
+            // A record can arrive twice, because the node repeats its requests when it finds more damage.
+            let identity = RecordIdentity(origin: record.origin, slot: record.slot, position: record.position)
+            guard seen.insert(identity).inserted else { continue }
             if let message = record.message,
                 let entry = topics[TopicGeneration(name: message.topic, generation: message.generation)]?.entry(
                     of: record.partition(of: message), offset: message.offset)
@@ -283,6 +287,13 @@ extension Log {
         }
         repairs.damaged[number] = left
     }
+}
+
+/// Identifies a record on all nodes.
+private struct RecordIdentity: Hashable {
+    let origin: Origin
+    let slot: Slot
+    let position: UInt64
 }
 
 /// When a peer resends a lost record, the log may not know which of several damaged byte ranges held it. This type
