@@ -126,6 +126,39 @@ private final class Directories {
 
 @Suite("The consumer directory")
 struct ConsumerDirectoryTests {
+    @Test("puts a deleted state back unless its user is far over the limit", arguments: [1, 21_000, 30_000])
+    func restoring(otherBytes: Int) {
+        var settings = ShardSettings()
+        settings.consumers.bytes = 40_000
+        let ledger = TestLedger(home: TestLedger.origin(1))
+        ledger.memberCount = 1
+        var directory = ConsumerDirectory(settings: settings, ledger: ledger)
+        var turn = Turn()
+        directory.load(Topics(), &turn)
+        let address = ConsumerAddress(origin: TestLedger.origin(1), loop: 0, id: 1)
+        func request(expiry: Int) -> DirectoryMessage.OpenRequest {
+            DirectoryMessage.OpenRequest(
+                address: address, account: "alice", isAdmin: false, resumes: true, expiry: .seconds(expiry), will: nil,
+                rights: nil)
+        }
+        let other = ConsumerKey.exclusive(user: [1], name: [3])
+        let state = ConsumerSnapshot(progress: [UInt8](repeating: 0, count: 10_000))
+        let otherState = ConsumerSnapshot(progress: [UInt8](repeating: 0, count: otherBytes))
+        directory.open(key, request(expiry: 60), &turn)
+        directory.close(key, address, state, expiry: nil, keepsWill: false, &turn)
+        directory.open(key, request(expiry: 0), &turn)
+        directory.open(other, request(expiry: 60), &turn)
+        directory.close(other, address, otherState, expiry: nil, keepsWill: false, &turn)
+        directory.close(key, address, state, expiry: nil, keepsWill: false, &turn)
+        directory.open(key, request(expiry: 60), &turn)
+        var resumed: [Bool] = []
+        for (message, _, _) in turn.peerMessages {
+            if case .directory(.granted(_, _, let snapshot)) = message { resumed.append(snapshot != nil) }
+        }
+        let expected: [Bool] = [false, true, false, otherBytes < 25_000]
+        #expect(resumed == expected)
+    }
+
     @Test("opens no consumer before it has loaded its table")
     func loading() {
         let cluster = Directories(nodes: 1, isLoaded: false)

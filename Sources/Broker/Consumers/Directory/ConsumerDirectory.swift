@@ -258,6 +258,7 @@ package struct ConsumerDirectory {
             record.expiry = formerExpiry
             record.snapshot = snapshot
             record.will = nil
+            if !table.canRestore(record, isAdmin: holder.isAdmin) { record.expiry = .zero }
             cleanUp(record, &turn)
         } else if holder.record.status == .held, !isSuperseded(holder) {
             var record = holder.record

@@ -75,6 +75,18 @@ struct ConsumerTable {
         return .unavailable("the cluster stores at most \(limit.bytes) bytes for consumers, \(advice)")
     }
 
+    /// Whether there is room to put back a state that was deleted for a resume that then failed.
+    ///
+    /// Other consumers may have taken the room meanwhile, on any node. So the state may exceed the limits on bytes, but
+    /// only by a quarter. Otherwise a user could gain more room with every failed resume.
+    func canRestore(_ record: ConsumerRecord, isAdmin: Bool) -> Bool {
+        if record.memorySize <= Self.smallRecord { return true }
+        let own: Int = isAdmin ? 0 : (usageOfAccounts[record.account]?.bytes ?? 0)
+        let share: Int = limit.bytes / 2
+        guard own - share < share / 4 else { return false }
+        return usage.bytes - limit.bytes < limit.bytes / 4
+    }
+
     // MARK: Writing
 
     /// Writes a record. Returns its local sequence number.
