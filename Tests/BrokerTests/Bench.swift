@@ -53,7 +53,8 @@ final class Bench {
     init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger(),
         receiversPerStep: Int = .max, hasMemory: @escaping (Int) -> Bool = { _ in true },
-        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil
+        groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil,
+        hasBacklog: @escaping () -> Bool = { false }
     ) {
         self.ledger = ledger
         var heads: [TopicName: Cursor] = [:]
@@ -64,7 +65,8 @@ final class Bench {
             settings: settings, access: access, ledger: ledger,
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep,
-            fence: fence, hasMemory: hasMemory,
+            fence: fence, hasMemory: hasMemory, hasPresenceBacklog: hasBacklog,
+            hasControlBacklog: { _ in hasBacklog() },
             groupInboxPositions: groupInboxPositions, growthMeter: growthMeter)
     }
 

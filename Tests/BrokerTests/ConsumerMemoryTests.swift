@@ -6,6 +6,8 @@ import Testing
 struct ConsumerMemoryTests {
     private final class Memory {
         var isShort = false
+        /// Whether the queue of announcements to other nodes is full.
+        var hasBacklog = false
         /// The most bytes that the node can spare at once, even if it is not short of memory.
         var spareBytes = Int.max
     }
@@ -14,7 +16,9 @@ struct ConsumerMemoryTests {
     private let bench: Bench
 
     init() {
-        bench = Bench(hasMemory: { [memory] bytes in !memory.isShort && bytes <= memory.spareBytes })
+        bench = Bench(
+            hasMemory: { [memory] bytes in !memory.isShort && bytes <= memory.spareBytes },
+            hasBacklog: { [memory] in memory.hasBacklog })
         bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
         bench.create("a")
     }
@@ -167,6 +171,30 @@ struct ConsumerMemoryTests {
         bench.send(.consumer(.enqueue(item, .atLeastOnce, tag: [1])), from: client)
         close(client, isShort: true)
         #expect(payloadsAfterResuming() == ["7"])
+    }
+
+    private func groupMember() -> ConnectionID {
+        let client = open(0)
+        let id = ConsumerSubscription.ID(filter("jobs/+"), group: "g")
+        bench.send(.consumer(.subscribe([ConsumerSubscription(id, guarantee: .atLeastOnce)])), from: client)
+        for _ in 0..<3 {
+            _ = bench.announced()
+            replicate()
+        }
+        _ = bench.lines(client)
+        return client
+    }
+
+    @Test("keeps its state if it is refused because announcements pile up", arguments: [0, 60])
+    func announcementBacklog(expiry: Int) {
+        close(groupMember(), isShort: false)
+        memory.hasBacklog = true
+        let client = startOpening(1, expiry: expiry)
+        replicate()
+        let refusals: [Bool] = bench.lines(client).map { $0.contains("busy") }
+        #expect(refusals == [true])
+        memory.hasBacklog = false
+        #expect(bench.lines(open(2)) == ["resumed"])
     }
 
     private func close(_ client: ConnectionID, isShort: Bool) {

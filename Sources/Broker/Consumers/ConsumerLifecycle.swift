@@ -13,7 +13,7 @@ final class ConsumerLifecycle {
     private let consumerSender: ConsumerSender
     private let sharing: SharingHandler
     /// The stored states of the consumers that are resuming with an expiry of 0. The directory has already deleted such
-    /// a state, and gets it back if the node has no memory to resume the consumer.
+    /// a state, and gets it back if the node is too overloaded to resume the consumer.
     private var deletedSnapshots: [ConsumerID: ConsumerSnapshot] = [:]
 
     init(
@@ -153,7 +153,7 @@ final class ConsumerLifecycle {
         if consumer.connection != nil, !consumer.isOutOfMemory { startPendingSubscriptions(consumer, &turn) }
         var snapshot = finalSnapshot(of: consumer)
         if let deleted = deletedSnapshots.removeValue(forKey: consumer.id),
-            refusal == Refusal.shortOfMemory || consumer.isOutOfMemory
+            refusal?.isBriefOverload == true || consumer.isOutOfMemory
         {
             snapshot = deleted
         }

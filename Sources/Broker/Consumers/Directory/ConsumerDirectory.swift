@@ -252,7 +252,7 @@ package struct ConsumerDirectory {
         guard let holder = holders[key], holder.address == address else { return }
         holders[key] = nil
         if let formerExpiry = formerExpiries.removeValue(forKey: key), let snapshot, !isSuperseded(holder) {
-            // The holder had no memory to resume the consumer. Put back the state that opening has deleted.
+            // The node was too overloaded to resume the consumer. Put back the state that opening has deleted.
             var record = holder.record
             record.status = .held
             record.expiry = formerExpiry
