@@ -197,6 +197,24 @@ struct ConsumerMemoryTests {
         #expect(bench.lines(open(2)) == ["resumed"])
     }
 
+    @Test("saves a large state only after the shortage", arguments: [1, 20_000])
+    func saving(bytes: Int) {
+        let client = subscriber(to: ["a"])
+        let before = bench.ledger.sequence
+        memory.isShort = true
+        bench.send(.consumer(.setState([UInt8](repeating: 0, count: bytes))), from: client)
+        replicate()
+        bench.wait(.seconds(1))
+        let isLarge: Bool = bytes > 1
+        let refusals: [Bool] = bench.lines(client).map { $0.contains("short of memory") }
+        #expect(refusals == [isLarge])
+        if isLarge { #expect(bench.ledger.sequence == before) }
+        memory.isShort = false
+        bench.wait(.seconds(1))
+        replicate()
+        #expect(bench.ledger.sequence > before)
+    }
+
     private func close(_ client: ConnectionID, isShort: Bool) {
         memory.isShort = isShort
         bench.close(client)

@@ -85,14 +85,32 @@ final class ConsumerHandler {
         case .rejoin: sharing.rejoinGroups(consumer, &turn)
         case .poll: consumerSender.resumePolledTopics(of: consumer, &turn)
         case .ackTimeout: consumerSender.redeliverOverdue(consumer, &turn)
-        case .save:
-            guard consumer.saves?.value.isInFlight == false else { return }
-            let (snapshot, serial) = consumer.snapshot(isFinal: false)
-            consumer.count(steps: consumer.reader.cursors.count, &turn)
-            consumer.saves?.value.started(size: snapshot.progress.count, through: serial, at: turn.now.monotonic)
-            turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: context.location.origin)
+        case .save: startSave(of: consumer, &turn)
         }
     }
+
+    /// Sends a consumer's state to the directory. Thousands of states can wait in the directory's queue, so a large
+    /// save fails if the node has no memory for it. The consumer then tries again later.
+    private func startSave(of consumer: Consumer, _ turn: inout Turn) {
+        guard consumer.saves?.value.isInFlight == false else { return }
+        // Check the previous size first, so that the retries do not keep encoding a state that is too large.
+        var size: Int = consumer.saves?.value.lastSize ?? 0
+        if hasMemory(toSave: size) {
+            let (snapshot, serial) = consumer.snapshot(isFinal: false)
+            consumer.count(steps: consumer.reader.cursors.count, &turn)
+            let hasGrown = snapshot.progress.count > size
+            size = snapshot.progress.count
+            if !hasGrown || hasMemory(toSave: size) {
+                consumer.saves?.value.started(size: size, through: serial, at: turn.now.monotonic)
+                turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: context.location.origin)
+                return
+            }
+        }
+        consumer.saves?.value.started(size: size, through: 0, at: turn.now.monotonic)
+        consumerLifecycle.saved(consumer, Refusal.shortOfMemory, &turn)
+    }
+
+    private func hasMemory(toSave size: Int) -> Bool { size <= ConsumerLimits.smallBytes || context.hasMemory(size) }
 
     func directoryIsDue(_ deadline: DirectoryDeadline, _ turn: inout Turn) {
         switch deadline {

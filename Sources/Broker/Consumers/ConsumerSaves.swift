@@ -26,7 +26,8 @@ package struct ConsumerSaves {
     private var waiting: [Action] = []
     /// The actions to run when the current save has been replicated; nil if no save is in progress.
     private var inFlight: [Action]?
-    private var lastSize = 0
+    /// The size of the state at the last attempt to save it, in bytes.
+    private(set) var lastSize = 0
     private var earliest = MonotonicTime.zero
 
     package init(of id: ConsumerID) { self.id = id }
