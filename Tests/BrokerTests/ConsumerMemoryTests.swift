@@ -215,6 +215,22 @@ struct ConsumerMemoryTests {
         #expect(bench.ledger.sequence > before)
     }
 
+    @Test("is closed if it keeps changing its rights in a group during a backlog", arguments: [false, true])
+    func switchingTokens(hasBacklog: Bool) {
+        let client = groupMember()
+        memory.hasBacklog = hasBacklog
+        var closed: [Bool] = []
+        for group in ["x", "y", "x"] {
+            bench.send(.authenticate(token: "token"), from: client)
+            let reference = bench.verifications.removeFirst().reference
+            let principal = Principal(user: "alice", groups: [group], roles: ["user"])
+            bench.run { $0.verified(client, reference, .success(principal), at: bench.now, into: &$1) }
+            bench.runUntilIdle()
+            closed.append(bench.lines(client).contains("taken over"))
+        }
+        #expect(closed == [false, false, hasBacklog])
+    }
+
     private func close(_ client: ConnectionID, isShort: Bool) {
         memory.isShort = isShort
         bench.close(client)

@@ -35,6 +35,8 @@ package final class Consumer {
     /// Whether the consumer's connection is being closed for lack of memory. The consumer then ignores new messages, so
     /// its cursors must not move past them.
     var isOutOfMemory = false
+    /// How many times in a row the client has changed its rights while too many announcements were waiting.
+    var backloggedRightsChanges: UInt8 = 0
     /// The client's connection; nil for a *dispatcher*. A dispatcher is an internal consumer that reads messages for a
     /// ``ConsumerGroup`` and assigns them to the group's members.
     let connection: ConnectionID?

@@ -209,6 +209,14 @@ final class ConsumerLifecycle {
         guard user.elementsEqual(context.sessions[sessionIndex].principal.user.utf8) else {
             return evict(consumer, &turn)
         }
+        // New rights must reach the groups even if the queues are full. So stop a client that keeps changing them.
+        let principal = context.sessions[sessionIndex].principal
+        if !consumer.subscriptions.memberships.isEmpty, consumer.reportedPrincipal?.hasRights(of: principal) == false {
+            consumer.backloggedRightsChanges = context.hasPresenceBacklog() ? consumer.backloggedRightsChanges + 1 : 0
+            if consumer.backloggedRightsChanges > ConsumerLimits.backloggedRightsChanges {
+                return evict(consumer, &turn)
+            }
+        }
         for id in consumer.subscriptions.memberships.keys { sharing.announceMembership(id, of: consumer, &turn) }
         if consumer.isOpen { reportRights(of: consumer, &turn) }
     }

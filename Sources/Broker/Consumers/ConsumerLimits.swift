@@ -25,6 +25,9 @@ enum ConsumerLimits {
     /// For each user, at most this many consumer groups may match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
+    /// How many times in a row a group member may change its rights while too many announcements are waiting. The next
+    /// change closes the consumer.
+    static let backloggedRightsChanges: UInt8 = 2
     /// The maximum size in bytes of the announcement that tells the other nodes about a member of a consumer group. The
     /// announcement includes the user's roles and the token's `topics` claim.
     static let announcementBytes = 16 << 10
