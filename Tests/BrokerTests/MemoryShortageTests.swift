@@ -98,6 +98,35 @@ struct MemoryShortageTests {
         #expect(Set(bench.closes) == (isShort ? ["evicted"] : []))
     }
 
+    @Test("postpones cursor notices if their timers do not fit in memory", arguments: [false, true])
+    func postponesCursorNotices(isShort: Bool) {
+        let names: [String] = (0..<100).map { "u/\($0)" }
+        for name in names { bench.create(name) }
+        let readers: [ConnectionID] = (UInt32(1)...50).map { bench.open($0) }
+        for reader in readers { bench.send(.follow("u/#", conditions: [.event("other")]), from: reader) }
+        bench.runUntilIdle()
+        for reader in readers { _ = bench.lines(reader) }
+
+        func noticesAfterPublishing(to topics: [String]) -> Int {
+            for name in topics {
+                bench.publish(name, "1")
+                bench.deliver()
+            }
+            bench.wait(.seconds(9))
+            var count = 0
+            for reader in readers { count += bench.lines(reader).count }
+            return count
+        }
+
+        if isShort { memory.spareBytes = 4_096 }
+        let first = noticesAfterPublishing(to: names)
+        let expected: ClosedRange<Int> = isShort ? 1...4_096 : 5_000...5_000
+        #expect(expected.contains(first))
+        let second = noticesAfterPublishing(to: ["u/99"])
+        #expect(second == 50)
+        #expect(bench.closes.isEmpty)
+    }
+
     @Test("returns retained messages one by one instead of collecting them", arguments: [false, true])
     func shortensRetainedPages(isShort: Bool) {
         for name in ["r/1", "r/2"] {

@@ -20,6 +20,9 @@ struct DeadlineQueue<Element: Hashable> {
     /// The earliest deadline; the distant future if there is none.
     @inline(__always) var next: MonotonicTime { heap.isEmpty ? .distantFuture : heap[0].time }
 
+    /// The number of elements.
+    var count: Int { heap.count }
+
     /// Sets the deadline of an element. The distant future means never.
     mutating func schedule(_ element: Element, at time: MonotonicTime) {
         cancel(element)

@@ -58,6 +58,9 @@ package struct Turn {
     /// The time of the next deadline; the distant future if there is none.
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
+    /// The number of pending deadlines.
+    var deadlineCount: Int { agenda.deadlines.count }
+
     /// A number that this event loop has not used before.
     package mutating func nextNumber() -> UInt64 { agenda.nextNumber() }
 

@@ -6,9 +6,17 @@ package final class Feeds {
     private let context: ShardContext
     private let authorizer: Authorizer
     private var listedBranches: [TopicIndex: ConnectionList] = [:]
+    /// Whether the last check found memory for more cursor notices, and for how many more notices that result holds.
+    private var noticeCheck = (hasMemory: true, remainingUses: 0)
 
     /// Checking the ids of this many followers takes about as long as delivering a message to one receiver.
     private static let searchedFollowersPerDelivery = 8
+    /// A loop with fewer deadlines than this may always schedule a cursor notice.
+    private static let fewDeadlines = 4_096
+    /// Measuring the memory is slow, so one check serves this many cursor notices.
+    private static let noticesPerCheck = 256
+    /// The approximate extra memory for each deadline when the queue doubles, or when all are due at once, in bytes.
+    private static let deadlineBytes = 512
 
     package init(context: ShardContext, authorizer: Authorizer) {
         self.context = context
@@ -210,15 +218,29 @@ package final class Feeds {
     }
 
     /// Skips a message that a subscriber must not see. The subscriber's cursor still moves past the message, so this
-    /// method schedules a notice that tells the client its new cursor.
+    /// method schedules a notice that tells the client its new cursor. If there is no memory for the timer, the notice
+    /// waits for the topic's next message.
     func skip(
         _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         context.sessions[sessionIndex].feeds[existing: topic].unseen.advance(partition, to: offset)
         guard !context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled else { return }
+        guard hasMemoryForNotice(besides: turn.deadlineCount) else { return }
         context.sessions[sessionIndex].feeds[existing: topic].isNoticeScheduled = true
         let connection = context.sessions[sessionIndex].connection
         turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + context.settings.cursorNoticeDelay)
+    }
+
+    /// Whether the loop can afford one more timer. Each feed can have one, and they all share a queue that doubles in a
+    /// single step.
+    private func hasMemoryForNotice(besides deadlineCount: Int) -> Bool {
+        guard deadlineCount >= Self.fewDeadlines else { return true }
+        if noticeCheck.remainingUses == 0 {
+            let hasMemory = context.hasMemory(deadlineCount * Self.deadlineBytes)
+            noticeCheck = (hasMemory: hasMemory, remainingUses: Self.noticesPerCheck)
+        }
+        noticeCheck.remainingUses -= 1
+        return noticeCheck.hasMemory
     }
 
     /// Sends a subscriber its new cursor, if the cursor has moved past messages that were not sent to the subscriber.
