@@ -158,15 +158,9 @@ extension ClientConnection {
         outbound.unsharedBytes = 0
         var rest = outbound.drain()[...]
         var unencrypted = 0
+        var copiedBytes = 0
         outbound.isWritingToChannel = true
-        while let first = rest.popFirst() {
-            var bytes = first
-            while bytes.readableBytes < Outbound.shortWrite, let next = rest.first,
-                next.readableBytes < Outbound.shortWrite
-            {
-                bytes.writeImmutableBuffer(next)
-                _ = rest.popFirst()
-            }
+        while let bytes = Outbound.removeWrite(from: &rest, copiedBytes: &copiedBytes) {
             guard outbound.descriptor != nil else {
                 writeToTLS(bytes, context, unencrypted: &unencrypted)
                 continue
@@ -186,7 +180,7 @@ extension ClientConnection {
         }
         outbound.isWritingToChannel = false
         context.flush()
-        loop.checkMemory(afterWriting: byteCount, isShared: isShared, to: self)
+        loop.checkMemory(afterWriting: byteCount, isShared: isShared && copiedBytes < Outbound.shortWrite, to: self)
     }
 
     /// Passes bytes to TLS, and flushes the channel after every ``Outbound/encryptionStep`` bytes.

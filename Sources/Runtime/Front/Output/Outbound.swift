@@ -6,7 +6,7 @@ import NIOCore
 /// several frames. Bytes that the socket does not accept go through the NIO channel. Until the channel has written
 /// them, all later frames go through the channel too, to keep their order. With TLS, everything goes through the
 /// channel.
-struct Outbound {
+package struct Outbound {
     /// If the queue has more bytes than this, it is sent at once, without waiting for the next flush.
     static let queueLimit = 65_536
     /// If the queue holds more buffers than this, they are sent at once, without waiting for the next flush. Even a
@@ -75,6 +75,19 @@ struct Outbound {
         // Release the memory of an empty queue, so that idle connections hold no buffer.
         if whole == queue.count { queue = [] } else { queue.removeFirst(whole) }
         if count > 0 { queue[0].moveReaderIndex(forwardBy: count) }
+    }
+
+    /// Removes and returns the bytes for one write to the channel. Short buffers are combined into a copy, which no
+    /// other connection shares. The size of that copy is added to `copiedBytes`.
+    package static func removeWrite(from buffers: inout ArraySlice<ByteBuffer>, copiedBytes: inout Int) -> ByteBuffer? {
+        guard var bytes = buffers.popFirst() else { return nil }
+        let countBefore = buffers.count
+        while bytes.readableBytes < shortWrite, let next = buffers.first, next.readableBytes < shortWrite {
+            bytes.writeImmutableBuffer(next)
+            _ = buffers.popFirst()
+        }
+        if buffers.count < countBefore { copiedBytes += bytes.readableBytes }
+        return bytes
     }
 
     mutating func drain() -> [ByteBuffer] {

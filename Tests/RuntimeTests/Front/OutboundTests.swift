@@ -1,0 +1,20 @@
+import NIOCore
+import Runtime
+import Testing
+
+@Suite("The output queue of a connection")
+struct OutboundTests {
+    @Test("counts the short frames that it combines as copies")
+    func countsCopies() {
+        let sizes: [Int] = [3_000, 3_000, 10, 5_000, 20]
+        let frames: [ByteBuffer] = sizes.map { ByteBuffer(repeating: 0, count: $0) }
+        var rest = frames[...]
+        var copiedBytes = 0
+        var writes: [Int] = []
+        while let bytes = Outbound.removeWrite(from: &rest, copiedBytes: &copiedBytes) {
+            writes.append(bytes.readableBytes)
+        }
+        #expect(writes == [6_000, 10, 5_000, 20])
+        #expect(copiedBytes == 6_000)
+    }
+}
