@@ -49,6 +49,17 @@ struct JSONLogHandler: LogHandler {
             writer.string("\(value)")
         }
         writer.endObject()
-        FileHandle.standardError.write(Data(writer.bytes + [0x0A]))
+        FileHandle.standardError.writeOrDrop(Data(writer.bytes + [0x0A]))
+    }
+}
+
+extension FileHandle {
+    /// Writes the data, or drops it if the disk is full or the pipe is closed. `write(_:)` would crash in these cases.
+    func writeOrDrop(_ data: Data) {
+        do {
+            try write(contentsOf: data)
+        } catch {
+            // The node's own output has failed, so there is no place to report the error.
+        }
     }
 }

@@ -153,7 +153,7 @@ package enum Node {
         }
         let listenAddresses = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(
             separator: " ")
-        FileHandle.standardOutput.write(Data("ready node=\(configuration.nodeName) \(listenAddresses)\n".utf8))
+        FileHandle.standardOutput.writeOrDrop(Data("ready node=\(configuration.nodeName) \(listenAddresses)\n".utf8))
         notifySystemdOfReadiness(logger)
 
         let reload = Reload(
