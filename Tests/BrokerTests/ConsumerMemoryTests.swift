@@ -231,6 +231,36 @@ struct ConsumerMemoryTests {
         #expect(closed == [false, false, hasBacklog])
     }
 
+    @Test("is closed if there is no memory to announce its new rights", arguments: [1, 10_000], [false, true])
+    func largeRights(bytes: Int, isShort: Bool) {
+        let client = groupMember()
+        bench.send(.authenticate(token: "token"), from: client)
+        let reference = bench.verifications.removeFirst().reference
+        let principal = Principal(user: "alice", groups: [String(repeating: "x", count: bytes)], roles: ["user"])
+        memory.isShort = isShort
+        bench.run { $0.verified(client, reference, .success(principal), at: bench.now, into: &$1) }
+        bench.runUntilIdle()
+        let isClosed: Bool = bench.lines(client).contains("taken over")
+        let expected: Bool = isShort && bytes > 1
+        #expect(isClosed == expected)
+    }
+
+    @Test("is refused if there is no memory to announce its rights, and keeps its state")
+    func resumingWithLargeRights() {
+        close(groupMember(), isShort: false)
+        let principal = Principal(user: "alice", groups: [String(repeating: "x", count: 10_000)], roles: ["user"])
+        let client = bench.open(1, principal)
+        _ = bench.lines(client)
+        memory.isShort = true
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1_000)
+        bench.send(.consumer(.open(options)), from: client)
+        replicate()
+        let refusals: [Bool] = bench.lines(client).map { $0.contains("short of memory") }
+        #expect(refusals == [true])
+        memory.isShort = false
+        #expect(bench.lines(open(2)) == ["resumed"])
+    }
+
     private func close(_ client: ConnectionID, isShort: Bool) {
         memory.isShort = isShort
         bench.close(client)

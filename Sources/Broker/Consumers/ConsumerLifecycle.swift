@@ -217,7 +217,14 @@ final class ConsumerLifecycle {
                 return evict(consumer, &turn)
             }
         }
-        for id in consumer.subscriptions.memberships.keys { sharing.announceMembership(id, of: consumer, &turn) }
+        let ids: [ConsumerSubscription.ID] = Array(consumer.subscriptions.memberships.keys)
+        // A reload of the roles also leads here. It must not close a client whose token has stayed the same.
+        let isUnchanged: Bool = consumer.isOpen && consumer.reportedPrincipal?.hasRights(of: principal) == true
+        guard sharing.hasMemory(toAnnounce: ids, of: consumer) else {
+            if !isUnchanged { evict(consumer, &turn) }
+            return
+        }
+        for id in ids { sharing.announceMembership(id, of: consumer, &turn) }
         if consumer.isOpen { reportRights(of: consumer, &turn) }
     }
 
@@ -276,6 +283,10 @@ final class ConsumerLifecycle {
             opened.subscriptions.contains(where: { needsAnnouncement($0.id) })
         {
             return close(consumer, because: .loopIsBehind, &turn)
+        }
+        let ids: [ConsumerSubscription.ID] = opened.subscriptions.map { $0.id }
+        guard sharing.hasMemory(toAnnounce: ids, of: consumer) else {
+            return close(consumer, because: .shortOfMemory, &turn)
         }
         let isLarge = opened.subscriptions.count * Session.subscriptionBytes > ConsumerLimits.smallBytes
         for subscription in opened.subscriptions {

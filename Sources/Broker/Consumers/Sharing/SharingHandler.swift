@@ -61,6 +61,15 @@ final class SharingHandler {
             principal: context.sessions[sessionIndex].principal)
     }
 
+    /// Whether the node has memory to announce a consumer in the groups that these subscriptions name. Each
+    /// announcement has its own copy of the client's rights, so all have about the same size.
+    func hasMemory(toAnnounce ids: [ConsumerSubscription.ID], of consumer: Consumer) -> Bool {
+        let shared: [ConsumerSubscription.ID] = ids.filter { $0.group != nil }
+        guard let id = shared.first, let sample = member(id, of: consumer) else { return true }
+        let bytes: Int = shared.count * sample.encoded.count
+        return bytes <= ConsumerLimits.smallBytes || context.hasMemory(bytes)
+    }
+
     func announceMembership(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) {
         guard let member = member(id, of: consumer), let session = consumer.sessionName else { return }
         let known = consumer.subscriptions.memberships[id]
