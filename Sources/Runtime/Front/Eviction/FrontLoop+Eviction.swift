@@ -124,6 +124,15 @@ extension FrontLoop {
     /// Whether the shortage is critical, so that deliveries must not keep new copies. Cheap while there is no shortage.
     func mustAvoidCopies() -> Bool { bufferGuard?.isCritical == true && !hasMemory(for: 0) }
 
+    /// Whether a connection must send `byteCount` bytes of its own output now, because the shortage is critical.
+    @inline(__always)
+    func mustSendEarly(_ byteCount: Int) -> Bool {
+        Outbound.mustSendEarly(byteCount: byteCount) {
+            self.measureIfHeapHasGrown()
+            return self.mustAvoidCopies()
+        }
+    }
+
     /// Checks what the delivery of one message or notice has really allocated. In a critical shortage, the client's own
     /// output must not wait for the end of the fan-out: the socket accepts it now, or the connection is closed.
     ///

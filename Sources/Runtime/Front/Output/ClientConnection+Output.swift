@@ -80,7 +80,7 @@ extension ClientConnection {
         // While a connection is opening, its output may wait in the queue (`isOutputHeld`). Stop holding the output
         // once it exceeds the threshold. Otherwise the queue could grow without limit.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
-        if outbound.isFull { sendQueue() }
+        if outbound.isFull || loop.mustSendEarly(outbound.unsharedBytes) { sendQueue() }
         // Request a flush even if the queue is empty now. The loop compresses only a limited amount of data between two
         // flushes. Without a flush, it would reach that limit and then send all messages uncompressed.
         needsFlush()

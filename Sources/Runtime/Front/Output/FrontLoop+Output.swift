@@ -41,7 +41,10 @@ extension FrontLoop {
         batches[awaitedBy: connection] = nil
         batch.exclude(connection)
         guard let client = client(connection), let bytes = batch.bytes(in: client.form) else { return }
-        client.enqueue(bytes, frames: batch.frameCount, isShared: true)
+        // The batch copies its buffer when it gets another frame. This connection may then be the only holder of the
+        // old buffer, so the bytes count as its own in a critical shortage.
+        let isShared = !mustSendEarly(bytes.count)
+        client.enqueue(bytes, frames: batch.frameCount, isShared: isShared)
     }
 
     // MARK: Sending

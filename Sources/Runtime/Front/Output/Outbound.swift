@@ -40,6 +40,13 @@ package struct Outbound {
     /// Whether the queue must be sent now, without waiting for the next flush.
     var isFull: Bool { queuedBytes > Self.queueLimit || queue.count > Self.pieceLimit }
 
+    /// Whether output is too large to wait for the next flush, given the node's memory. Short output always may wait,
+    /// and does not cause a check of the memory.
+    @inline(__always)
+    package static func mustSendEarly(byteCount: Int, isCritical: () -> Bool) -> Bool {
+        byteCount >= shortWrite && isCritical()
+    }
+
     /// Whether frames go directly to the socket at present.
     var isDirect: Bool { descriptor != nil && unfinishedWrites == 0 }
 
