@@ -144,6 +144,9 @@ extension FrontLoop {
         guard mustAvoidCopies(), client.stage == .open, let connection = client.connection else { return }
         if client.isOutputHeld || client.backlog?.isWriting == false {
             if keptBytes >= Self.smallDeliveryBytes { evictSoon(connection) }
+        } else if client is StreamConnection, HeapMeter.isCostly(growth: keptBytes, state: client.dialect.heldBytes) {
+            // Sending does not free a stream's positions, and one message can double them in all streams.
+            evictSoon(connection)
         } else if client.outbound.unsharedBytes >= Outbound.shortWrite {
             client.sendQueue()
         }

@@ -9,6 +9,9 @@ package final class HeapMeter: GrowthMeter {
     /// The addresses of two counters: the bytes that a thread has ever allocated, and those that it has ever freed.
     package typealias Counters = (allocated: UnsafePointer<UInt64>, freed: UnsafePointer<UInt64>)
 
+    private static let costlyGrowthBytes = 4_096
+    private static let largeStateBytes = 16_384
+
     private let counters: Counters?
     private let canSpare: (Int) -> Bool
     // Swift's exclusivity checks are off, because every read from a socket uses these properties. Accesses never
@@ -40,6 +43,13 @@ package final class HeapMeter: GrowthMeter {
         let isDue = growth >= BufferGuard.measuringInterval
         if isDue || growth < 0 { lowestBalance = current }
         return isDue
+    }
+
+    /// Whether a delivery that kept `growth` bytes may have enlarged a stream's `state` (in bytes) by too much for a
+    /// critical shortage. If the state is small, the growth is mostly output. Small growth does not evaluate `state`.
+    package static func isCostly(growth: Int, state: @autoclosure () -> Int) -> Bool {
+        guard growth >= costlyGrowthBytes else { return false }
+        return state() >= largeStateBytes
     }
 
     package func beginStep() -> Int { balance &- countedBytes }
