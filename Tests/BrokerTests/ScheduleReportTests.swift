@@ -54,6 +54,17 @@ struct ScheduleReportTests {
         #expect([creator, other].map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [3, 0])
     }
 
+    @Test("is hidden from other users if a stream has private rows, as after a merge with a table")
+    func rowsInStream() {
+        let (creator, other) = (bench.open(0), bench.open(1, bob))
+        for client in [creator, other] { bench.send(.follow("$schedules"), from: client) }
+        bench.runUntilIdle()
+        bench.ledger.receiveRow(in: topic("open"), readers: RowReaders(users: ["alice"], groups: []))
+        bench.publish("$schedules", #"{"rows_returned":1,"owner":"alice","topics":["open"]}"#)
+        bench.deliver()
+        #expect([creator, other].map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [1, 0])
+    }
+
     @Test(
         "is hidden from other users if it is about another generation of the topic", arguments: [0, 1, 2] as [UInt32])
     func otherGeneration(generation: UInt32) {

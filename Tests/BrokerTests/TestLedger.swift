@@ -110,6 +110,13 @@ final class TestLedger: Ledger {
             isSilent: isSilent)
     }
 
+    /// Receives a private row from a peer. A stream can get one if the peer has created the topic as a table.
+    func receiveRow(in topic: TopicName, readers: RowReaders) {
+        append(
+            topic, registry.topic(topic)!.generation, Self.origin(2), payload: Array("1".utf8), event: "create",
+            key: "k", row: RowVersion(revision: 1, readers: readers))
+    }
+
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let creationRefusal { return .failure(creationRefusal) }
         if registry.topic(topic.name) != nil { return .failure(.topicExists(topic.name)) }

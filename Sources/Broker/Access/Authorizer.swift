@@ -298,9 +298,8 @@ package final class Authorizer {
         // A schedule's report could reveal details of the messages that the schedule has read. So a user may see the
         // report only if the user may see all messages in the schedule's topics. Read permission is normally enough for
         // that. Tables and `$schedules` are exceptions, because they can hide individual messages from a reader.
-        let hideNothing = zip(audience.topics, definitions).allSatisfy {
-            $1.kind == .stream && $0.text != ScheduleReport.topic
-        }
+        // So can a stream that was merged with a table, because it keeps the table's private rows.
+        let hideNothing = definitions.allSatisfy { $0.kind == .stream } && current.allSatisfy { !$0.isRestricted }
         return ScheduleReport.Readers(audience: audience, streams: areSameTopics && hideNothing ? definitions : nil)
     }
 
