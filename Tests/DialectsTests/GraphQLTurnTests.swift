@@ -22,6 +22,20 @@ struct GraphQLTurnTests {
         #expect(kinds(of: conversation.stepsAfterYield()) == ["send", "send"])
     }
 
+    @Test("count the pages of history that they hold")
+    func countPages() {
+        let bench = GraphQLBench().initialised()
+        let query = #"{ a: history(topic: \"chat\") { more } b: history(topic: \"chat\") { more } }"#
+        _ = bench.send(#"{"type":"subscribe","id":"1","payload":{"query":"\#(query)"}}"#)
+        let large = message(String(repeating: "7", count: 500_000))
+        let page = TopicPage(messages: [large], cursor: Cursor([partition: 7]), more: false)
+
+        _ = bench.answer(.history(name("chat"), page))
+        #expect(bench.conversation.heldBytes > 500_000)
+        _ = bench.answer(.history(name("chat"), TopicPage()))
+        #expect(bench.conversation.heldBytes == 0)
+    }
+
     private func kinds(of steps: [DialectStep]) -> [String] {
         steps.map { step in
             switch step {

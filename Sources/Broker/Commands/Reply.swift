@@ -159,3 +159,27 @@ package enum Notice: Sendable {
     /// The node is shutting down. After this notice, it closes the connection with the WebSocket close code 1012.
     case draining(retryAfter: Duration, nodes: [String])
 }
+
+extension Reply {
+    /// The approximate memory of one message, topic or member in a reply, without its payload or state.
+    private static let itemBytes = 256
+
+    /// Roughly how many bytes this reply uses for its messages, topics or members. Always zero for a reply to a write.
+    package var resultBytes: Int {
+        switch self {
+        case .history(_, let page): Self.byteCount(of: page.messages)
+        case .numbered(let numbered): Self.byteCount(of: numbered.page.messages)
+        case .row(_, let row): Self.byteCount(of: [row])
+        case .topics(let topics, _): topics.count * Self.itemBytes
+        case .presence(_, let list):
+            list.members.reduce(list.members.count * Self.itemBytes) { $0 + $1.entry.state.count }
+        default: 0
+        }
+    }
+
+    private static func byteCount(of messages: [Sequenced]) -> Int {
+        var bytes = messages.count * itemBytes
+        for message in messages { bytes += message.record.payloadCount }
+        return bytes
+    }
+}

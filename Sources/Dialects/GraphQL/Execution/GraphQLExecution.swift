@@ -14,6 +14,8 @@ struct GraphQLExecution: Sendable {
     /// The root object, on which the operation's top-level fields are resolved.
     private let root: GraphQLObject
     private var replies: [[GraphQLError.PathPart]: Reply] = [:]
+    /// The approximate memory of the stored replies in bytes.
+    private(set) var heldBytes = 0
     private var errors: [GraphQLError] = []
     private var missing: [PendingCommand] = []
     /// The paths of ``missing``, for fast lookup.
@@ -28,6 +30,8 @@ struct GraphQLExecution: Sendable {
 
     /// The maximum number of errors in a response. Additional errors are omitted.
     private static let errorLimit = 100
+    /// Each reply counts as at least 64 KiB, because `Reply.resultBytes` does not cover every kind of reply.
+    private static let minimumReplyBytes = 65_536
 
     /// A command that the broker must answer before a field can be resolved.
     struct PendingCommand: Sendable {
@@ -50,15 +54,14 @@ struct GraphQLExecution: Sendable {
         self.root = root ?? (plan.operation.kind == .mutation ? .mutation : .query)
     }
 
-    /// The approximate memory of the stored replies in bytes. Each reply counts as 64 KiB, because it may be a page of
-    /// history.
-    var heldBytes: Int { replies.count * 65_536 }
-
     /// The approximate memory of the plan and the pending commands in bytes.
     var requestBytes: Int { plan.heldBytes + missing.count * 512 }
 
     /// Stores the broker's reply to the pending command for `path`.
-    mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) { replies[path] = reply }
+    mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) {
+        replies[path] = reply
+        heldBytes += max(reply.resultBytes, Self.minimumReplyBytes)
+    }
 
     /// Executes as much of the request as the broker's replies so far allow.
     mutating func advance() -> Outcome {
