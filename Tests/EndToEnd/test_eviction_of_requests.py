@@ -137,9 +137,9 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
         for path in ("/api/v1/query", "/api/v1/topics", "/api/v1/schedules", "/api/publish", small):
             status, error = despite_eviction(node, lambda path=path: node.call("POST", path, {"x": "x" * 1_100}))
             assert status == 503 and "send less data" in str(error), path
-        # No handler estimates the memory of a list of topics. The event loop measures it.
-        is_closed = pytest.raises((AssertionError, ConnectionError), match="0x88|closed|Errno")
-        with is_closed, contextlib.closing(Wire(node)) as wire:
+        # The handler refuses a long list of topics, unless the event loop has already closed the connection for it.
+        is_stopped = pytest.raises((AssertionError, ConnectionError), match="short of memory|0x88|closed|Errno")
+        with is_stopped, contextlib.closing(Wire(node)) as wire:
             for _ in range(30):
                 wire.say("list-topic", id="list", limit=1_000)
                 wire.answer("list")
