@@ -40,6 +40,19 @@ struct MemoryShortageTests {
         #expect(bench.lines(client).last?.contains("short of memory") == true)
     }
 
+    @Test("starts no more subscriptions for a connection that it has evicted")
+    func stopsWorkAfterEviction() {
+        bench.send(.follow("a/#"), from: client)
+        memory.areStepsTooLarge = true
+        bench.send(.ping, from: client)
+        memory.areStepsTooLarge = false
+        bench.send(.follow("b/#"), from: client)
+        bench.runUntilIdle()
+        #expect(bench.shard.subscriptionCount == 2)
+        bench.close(client)
+        #expect(bench.shard.subscriptionCount == 0)
+    }
+
     @Test("evicts nobody for the memory that deleting a topic takes")
     func deletesTopics() {
         let admin = bench.open(1, Principal(user: "root", roles: ["admin"]))

@@ -22,7 +22,7 @@ package final class ReadScheduler {
     /// lists and to all other reads.
     func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let limit = context.settings.reads.perConnection
-        while !context.sessions[sessionIndex].isCongested,
+        while !context.sessions[sessionIndex].isCongested, !context.isEvicted(sessionIndex),
             let job = context.sessions[sessionIndex].presenceLists.dequeue(limit: limit)
                 ?? context.sessions[sessionIndex].reads.dequeue(limit: limit)
         { guard starter?.start(job, sessionIndex, &turn) == true else { return } }

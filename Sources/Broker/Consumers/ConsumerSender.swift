@@ -332,7 +332,7 @@ final class ConsumerSender {
             return true
         }
         consumer.isOutOfMemory = true
-        turn.emit(.evict(connection))
+        context.evict(connection, &turn)
         return false
     }
 

@@ -31,6 +31,8 @@ package struct Session {
     /// Whether the session has closed. A closed session stays in memory until ``ClosedSessions`` has removed its
     /// per-topic state (its feeds).
     var isClosed = false
+    /// Whether the shard has decided to close the connection for lack of memory. Set only in the main session.
+    var isEvicted = false
     var address: AddressKey = 0
     /// The number of pending consumer requests.
     private var consumerRequestCount: Int32 = 0

@@ -27,7 +27,20 @@ extension ShardContext {
             return true
         }
         if growthMeter.endStep(mark) { return true }
-        turn.emit(.evict(connection))
+        evict(connection, &turn)
         return false
     }
+
+    /// Closes a connection for lack of memory. Its sessions end later. Until then, they start no jobs and no reads, and
+    /// all their requests except publishes are refused.
+    func evict(_ connection: ConnectionID, _ turn: inout Turn) {
+        if let sessionIndex = sessions.index(of: connection) {
+            let root = sessions.root(of: sessionIndex)
+            sessions[root].isEvicted = true
+        }
+        turn.emit(.evict(connection))
+    }
+
+    /// Whether the session's connection has been evicted.
+    func isEvicted(_ sessionIndex: SessionIndex) -> Bool { sessions[sessions.root(of: sessionIndex)].isEvicted }
 }

@@ -28,7 +28,6 @@ extension Shard {
         var publishes = publisher.beginBatch()
         var count = 0
         var hasToken = false
-        var evicted: ConnectionID?
         // Access each request by index, to avoid copying it. Most requests are publishes that can run at once, and
         // copying one would take as long as checking it.
         for index in requests.indices {
@@ -65,12 +64,12 @@ extension Shard {
             chargeRequest(of: connection, &turn)
             if case .publish(let publish) = request.command {
                 publisher.stage(publish, to: nil, request.reference, sessionIndex, &publishes, &turn)
-            } else if connection == evicted {
+            } else if context.isEvicted(sessionIndex) {
                 for _ in 0..<command.replyCount { turn.refuse(.shortOfMemory, connection, request.reference) }
             } else {
                 let mark = context.beginStep()
                 perform(request, sessionIndex, &turn)
-                if !context.endStep(mark, of: command.managesTopic ? nil : connection, &turn) { evicted = connection }
+                context.endStep(mark, of: command.managesTopic ? nil : connection, &turn)
             }
         }
         publisher.endBatch(&publishes, &turn)

@@ -202,7 +202,7 @@ final class SubscriptionLifecycle {
         guard tableBytes > Self.smallTableBytes, context.sessions[sessionIndex].feeds[topic] == nil,
             !context.hasMemory(tableBytes)
         else { return true }
-        turn.emit(.evict(context.sessions[sessionIndex].connection))
+        context.evict(context.sessions[sessionIndex].connection, &turn)
         return false
     }
 

@@ -109,6 +109,7 @@ final class TopicWorker {
         defer { context.endStep(mark, of: connection, &turn) }
         var rest: TopicWork.Job? = job
         while let job = rest, let sessionIndex = context.sessions.index(of: connection) {
+            if context.isEvicted(sessionIndex) { return topicWork.suspend(job, of: connection) }
             if topicWork.hasTooManyUnreadTopics(connection), startsWildcard(job) {
                 return topicWork.suspend(job, of: connection)
             }
@@ -258,7 +259,7 @@ final class TopicWorker {
             sendCursors(of: found, task, sessionIndex, &turn)
         } else {
             // The subscription is already registered, so a refusal alone would not end it.
-            turn.emit(.evict(connection))
+            context.evict(connection, &turn)
             turn.refuse(.shortOfMemory, connection, task.reference)
         }
         presence.subscribed(

@@ -102,6 +102,10 @@ extension FrontLoop {
     }
 
     private func reply(_ connection: ConnectionID, _ reference: RequestReference, _ reply: Reply) {
+        // Cursors are costly to encode, and a client that is being closed would not receive them.
+        if case .subscribed = reply, let receiver = sessions.owner(of: connection)?.client, receiver.stage != .open {
+            return
+        }
         let mark = heapMeter.beginStep()
         defer { endStep(mark, of: connection) }
         switch sessions.owner(of: connection) {
