@@ -78,6 +78,24 @@ def test_the_large_cursors_of_a_connection_share_a_limit(node, connect_client, t
     client.subscribe(rooms[6], since=cursor)
 
 
+@pytest.mark.parametrize("keeper", ["replacement", "wildcard"])
+def test_a_cursor_counts_for_as_long_as_the_node_keeps_it(node, connect_client, topic, keeper):
+    client = connect_client(node)
+    cursor = made_up_cursor(16_000)
+    rooms = [f"{topic}/{number}" for number in range(7)]
+    for room in rooms:
+        client.create(room)
+    if keeper == "wildcard":
+        client.subscribe(f"{topic}/#")
+    for room in rooms[:6]:
+        client.subscribe(room, since=cursor)
+        client.ask("unsubscribe" if keeper == "wildcard" else "subscribe", topicName=room)
+    with pytest.raises(Refused, match="the limit is 100000"):
+        client.subscribe(rooms[6], since=cursor)
+    client.subscribe(rooms[0], since="beginning")
+    client.subscribe(rooms[6], since=cursor)
+
+
 def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, connect_client, topic):
     client = connect_client(node)
     filters = [f"{topic}/{'/'.join(levels)}" for levels in itertools.product("+a", repeat=7)]

@@ -147,20 +147,17 @@ package struct Session {
         /// Cursors that the client sent with a wildcard subscription, but that cannot be used yet. Each cursor waits
         /// until this event loop knows its topic and the session is allowed to read that topic.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// The number of excess entries in this subscription's `since` cursors. Each cursor has 128 free entries, and
-        /// the rest are excess. Excess entries count towards the limit
-        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
-        var excessEntryCount = 0
 
         /// How much this subscription counts towards the limit
-        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``: 1 for each pending cursor, 1 for each entry in
-        /// those cursors, plus ``excessEntryCount``.
-        var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
+        /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``: 1 for each pending cursor, and 1 for each entry
+        /// in those cursors.
+        var cursorEntryCount: Int { pendingCursors.entryCount }
     }
 
     /// A queued read.
     enum ReadJob {
-        case resolve(SubscribeTask.ID, TopicName, generation: UInt32, ReadStart)
+        /// Looks up where a subscription starts. The job can outlive its task, so it must not hold the task's cursor.
+        case resolve(SubscribeTask.ID, TopicName, generation: UInt32)
         case follow(TopicIndex)
         /// Answers a client that has asked for messages or for a table row.
         indirect case answer(RequestReference, ReadPurpose, TopicRead)

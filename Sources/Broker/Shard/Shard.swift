@@ -228,8 +228,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
 
     func start(_ job: Session.ReadJob, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         switch job {
-        case .resolve(let task, let name, let generation, let start):
-            topicWorker.readStart(start, of: task, in: name, generation: generation, sessionIndex, &turn)
+        case .resolve(let task, let name, let generation):
+            topicWorker.readStart(of: task, in: name, generation: generation, sessionIndex, &turn)
         case .follow(let topic): catchUp.readNextPage(sessionIndex, topic, &turn)
         case .answer(let reference, let purpose, let read):
             reads.start(read, for: purpose, reference, sessionIndex, &turn)

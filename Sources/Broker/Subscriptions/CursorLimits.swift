@@ -5,9 +5,16 @@ import Model
 // cursor entries count towards ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
 
 extension Cursor {
-    /// How many of this cursor's entries count towards the connection's limit. The first 128 are free, because a normal
-    /// client rarely sends more.
-    var excessEntryCount: Int { max(0, entryCount - 128) }
+    /// This many entries of a cursor do not count towards the connection's limit. A normal client rarely sends more.
+    fileprivate static let freeEntryCount = 128
+
+    /// How many of this cursor's entries count towards the connection's limit.
+    var excessEntryCount: Int { max(0, entryCount - Self.freeEntryCount) }
+}
+
+extension TopicFeed {
+    /// How many entries of the client's cursor count towards the connection's limit.
+    var excessEntryCount: Int { max(0, Int(sinceEntryCount) - Cursor.freeEntryCount) }
 }
 
 extension [TopicName: Cursor] {

@@ -46,7 +46,16 @@ package final class Feeds {
         guard let feed = context.sessions[sessionIndex].feeds[topic] else { return }
         exit(feed.stage, sessionIndex, topic, &turn)
         context.sessions[sessionIndex].feeds[existing: topic].stage = stage
+        if feed.sinceEntryCount > 0, case .listed = stage { setSinceEntryCount(0, sessionIndex, topic) }
         enter(stage, sessionIndex, topic, &turn)
+    }
+
+    /// Sets ``TopicFeed/sinceEntryCount``, and updates the session's total. The feed must exist.
+    func setSinceEntryCount(_ count: Int, _ sessionIndex: SessionIndex, _ topic: TopicIndex) {
+        let before = context.sessions[sessionIndex].feeds[existing: topic].excessEntryCount
+        context.sessions[sessionIndex].feeds[existing: topic].sinceEntryCount = UInt16(clamping: count)
+        let after = context.sessions[sessionIndex].feeds[existing: topic].excessEntryCount
+        context.sessions[sessionIndex].pendingCursorEntries += after - before
     }
 
     /// Starts sending a topic's messages to a session as they arrive (live delivery).
@@ -378,6 +387,9 @@ package final class Feeds {
             move(sessionIndex, topic, to: reading, &turn)
         }
         context.sessions[sessionIndex].feeds[existing: topic].startedBy = task.commandNumber
+        var entryCount = 0
+        if case .cursor(let since)? = task.start(of: context.topics[topic].name) { entryCount = since.entryCount }
+        setSinceEntryCount(entryCount, sessionIndex, topic)
     }
 
     /// Whether a filter of the task's command has already moved the session to its start position in a topic.
@@ -452,6 +464,7 @@ package final class Feeds {
     /// Removes a feed. Returns false if the session has no feed for the topic.
     func stop(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
         guard let feed = context.sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return false }
+        context.sessions[sessionIndex].pendingCursorEntries -= feed.excessEntryCount
         context.topics.removeFollower(sessionIndex, of: topic)
         if feed.isNoticeScheduled { turn.cancel(.cursorNotice(context.sessions[sessionIndex].connection, topic)) }
         exit(feed.stage, sessionIndex, topic, &turn)

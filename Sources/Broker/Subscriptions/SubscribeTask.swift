@@ -15,7 +15,7 @@ package struct SubscribeTask: GroupJoining {
     var selector: Selector
     let since: Command.Since?
     /// A session may hold only a limited number of cursor entries. This is how many of them `since` uses during setup.
-    /// Once the subscription is live, it keeps its own count.
+    /// Once the subscription is live, its feeds and its pending cursors count instead.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions

@@ -185,6 +185,7 @@ final class SubscriptionLifecycle {
             let feed = TopicFeed(
                 selectors: feeds.selectors(sessionIndex, name, wildcards: filters), stage: .reading(reading))
             feeds.startFeed(feed, sessionIndex, topic, &turn)
+            feeds.setSinceEntryCount(start.entryCount, sessionIndex, topic)
             return catchUp.continueCatchUp(sessionIndex, topic, &turn)
         }
         if isHeld { return feeds.holdReader(sessionIndex, topic, &turn) }

@@ -42,7 +42,6 @@ package struct Subscriptions {
             responds: task.responds, isMember: task.joinsGroup, waitsForTopic: task.waitsForTopic,
             occupancy: task.channel.occupancy)
         subscription.pendingCursors = pendingCursors
-        subscription.excessEntryCount = task.since?.excessEntryCount(in: task.filter) ?? 0
         sessions[sessionIndex].pendingCursorEntries += subscription.cursorEntryCount
         if let replaced = sessions[sessionIndex].subscriptions.updateValue(subscription, forKey: task.filter) {
             sessions[sessionIndex].pendingCursorEntries -= replaced.cursorEntryCount

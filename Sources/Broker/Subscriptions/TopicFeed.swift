@@ -17,6 +17,10 @@ struct TopicFeed {
     var stage: Stage
     /// Whether a timer is already set to tell the client about the offsets in `unseen`.
     var isNoticeScheduled = false
+    /// The number of entries in the client's cursor from which the feed has started; 0 once the feed holds no cursor.
+    /// The feed keeps this count because it can outlive the subscription that brought the cursor. 16 bits fit into the
+    /// padding.
+    var sinceEntryCount: UInt16 = 0
 
     /// Where the connection gets its messages from.
     enum Stage {

@@ -463,7 +463,7 @@ final class TopicWorker {
                 subscriptionLifecycle.abandon(id, refusal, &turn)
                 return nil
             }
-            guard let start = task.start(of: definition) else { continue }
+            guard task.start(of: definition) != nil else { continue }
             context.subscriptions[existingTask: id].unresolved[definition.name] = definition.generation
             if task.filter.exact == nil {
                 context.subscriptions[existingTask: id].startCount += 1
@@ -473,7 +473,7 @@ final class TopicWorker {
             // `startCount`, because the read stays in the queue even if the task is cancelled.
             context.sessions[sessionIndex].pendingStarts += 1
             context.sessions[sessionIndex].reads.enqueue(
-                .resolve(id, definition.name, generation: definition.generation, start))
+                .resolve(id, definition.name, generation: definition.generation))
         }
         reads.startReads(sessionIndex, &turn)
         return found
@@ -537,14 +537,16 @@ final class TopicWorker {
     /// Starts to look up in the log where a subscription begins in one topic. Called when the lookup has reached the
     /// front of its queue.
     func readStart(
-        _ start: ReadStart, of task: SubscribeTask.ID, in name: TopicName, generation: UInt32,
+        of id: SubscribeTask.ID, in name: TopicName, generation: UInt32,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         context.sessions[sessionIndex].pendingStarts -= 1
         subscriptionLifecycle.resumePostponedStarts(sessionIndex, &turn)
-        guard context.subscriptions[task: task] != nil else { return }
+        guard let task = context.subscriptions[task: id] else { return }
+        // Without `since`, only the snapshot of a table needs a lookup.
+        let start: ReadStart = task.start(of: name) ?? .beginning
         let mode = TopicRead.Mode.resolve(start, through: context.topics.deliveredThrough)
-        let purpose = ReadPurpose.resolve(task, context.sessions[sessionIndex].connection, name)
+        let purpose = ReadPurpose.resolve(id, context.sessions[sessionIndex].connection, name)
         _ = reads.read(name, generation, mode, for: purpose, sessionIndex, &turn)
     }
 
