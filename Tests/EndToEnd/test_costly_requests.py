@@ -11,7 +11,7 @@ from websockets.exceptions import ConnectionClosed
 import mqtt
 from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
-from live import Refused, connect
+from live import Gone, Refused, connect
 from tokens import token
 from wire import Wire, masked
 
@@ -94,6 +94,31 @@ def test_a_cursor_counts_for_as_long_as_the_node_keeps_it(node, connect_client, 
         client.subscribe(rooms[6], since=cursor)
     client.subscribe(rooms[0], since="beginning")
     client.subscribe(rooms[6], since=cursor)
+
+
+def test_replies_that_repeat_a_large_cursor_wait_for_the_client(one_loop, wire):
+    cursor = made_up_cursor(16_000)
+    ask_all(wire, "create-topic", [{"topicName": "news"}])
+    ask_all(wire, "subscribe", [{"topicName": "news", "since": cursor}])
+    # With a message in the topic, each reply needs its own copy of the cursor.
+    ask_all(wire, "publish", [{"topicName": "news", "message": 1}])
+    before = memory(one_loop, "VmHWM")
+    wire.say("subscribe", id="again", topicName=["news"] * 300)
+    for _ in range(30):
+        assert wire.answer("again")["cursor"].items() >= cursor.items()
+    assert memory(one_loop, "VmHWM") - before < 100 << 20
+
+
+def test_one_reply_cannot_repeat_more_entries_than_the_limit(one_loop, connect_client):
+    client = connect_client(one_loop)
+    rooms = [f"rooms/{number}" for number in range(1_000)]
+    with contextlib.closing(Wire(one_loop)) as wire:
+        ask_all(wire, "create-topic", [{"topicName": room} for room in rooms])
+    for first in range(0, len(rooms), 100):
+        names = rooms[first : first + 100]
+        client.ask_for(100, "subscribe", topicName=names, since=dict.fromkeys(names, made_up_cursor(128)))
+    with pytest.raises(Gone):
+        client.subscribe("rooms/#")
 
 
 def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, connect_client, topic):

@@ -17,6 +17,17 @@ extension TopicFeed {
     var excessEntryCount: Int { max(0, Int(sinceEntryCount) - Cursor.freeEntryCount) }
 }
 
+extension ShardContext {
+    /// Estimates how many entries the client's own cursor adds to each subscribe reply that lists a topic. The topic's
+    /// real partitions do not count, and neither do the few entries that a shared cursor may have.
+    func repeatedEntryCount(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Int {
+        guard sessions[sessionIndex].feeds.containsWithoutCopying(topic) else { return 0 }
+        let held = Int(sessions[sessionIndex].feeds[existing: topic].sinceEntryCount)
+        let extra = held - Command.Since.sharedEntryLimit
+        return extra > 0 ? max(0, extra - topics[topic].heads.entryCount) : 0
+    }
+}
+
 extension [TopicName: Cursor] {
     /// The number of topics, plus the number of entries in all their cursors.
     var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
@@ -33,7 +44,7 @@ extension TopicRead {
 extension Command.Since {
     /// A client may give a single cursor for several topics. That cursor may have at most this many entries, because it
     /// is copied for each topic.
-    private static let sharedEntryLimit = 16
+    fileprivate static let sharedEntryLimit = 16
 
     /// The cursor of each topic; nil if the client gave one start position for all topics.
     var cursors: [TopicName: Cursor]? {

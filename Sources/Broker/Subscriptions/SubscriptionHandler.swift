@@ -240,6 +240,7 @@ final class SubscriptionHandler {
         else { return false }
         deliverer.deliverThroughHeads(ofTopic: name, &turn)
         guard let topic = context.topics.indexWithoutCopying(of: name),
+            context.repeatedEntryCount(sessionIndex, topic) == 0,
             subscriptionLifecycle.activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) == nil
         else { return false }
         subscriptionLifecycle.activate(task, in: topic, sessionIndex, &turn)

@@ -14,7 +14,8 @@ package final class TopicWork {
     /// How many topic names may pile up in replies that a congested client has not read yet.
     ///
     /// The reply to a wildcard subscription lists every matching topic, so it can be large. At this limit, the client's
-    /// next wildcard subscription waits until the client has read the earlier replies.
+    /// next wildcard subscription waits until the client has read the earlier replies. The same applies to a
+    /// subscription whose reply repeats a large cursor. Each repeated entry counts as a topic.
     static let unreadTopicLimit = 4_096
 
     package enum Job {

@@ -6,6 +6,9 @@ import Model
 /// A request can affect many topics. In one iteration, the event loop processes about
 /// ``ShardSettings/TopicLimits/perTurn`` topics. It then serves its sockets before it continues.
 final class TopicWorker {
+    /// This many cursor entries cost about as much work as one topic.
+    private static let entriesPerTopic = 16
+
     private let context: ShardContext
     private let topicWork: TopicWork
     private let authorizer: Authorizer
@@ -35,7 +38,7 @@ final class TopicWorker {
     /// wait if the event loop has already processed too many topics in this iteration.
     func runOrEnqueue(_ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
-        if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isForNamedTopics(job)) {
+        if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isCheap(job)) {
             topicWork.append(job, of: connection)
         } else {
             topicWork.markRunning(for: connection)
@@ -76,20 +79,38 @@ final class TopicWorker {
         if case .unsubscribe(let filters, _, _) = job { max(1, filters.count) } else { 1 }
     }
 
-    /// Whether a job affects only topics that the client has named without wildcards. Such a job is cheap, so it may
-    /// run even after the event loop has reached its work limit for this iteration.
-    private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
+    /// Whether a job affects only topics that the client has named without wildcards, and repeats no large cursor.
+    /// Such a job may run even after the event loop has reached its work limit for this iteration.
+    private func isCheap(_ job: TopicWork.Job) -> Bool {
         switch job {
-        case .start(let id, _), .activate(let id): context.subscriptions[task: id]?.filter.exact != nil
+        case .start(let id, _), .activate(let id):
+            context.subscriptions[task: id]?.filter.exact != nil && repeatedEntryCount(of: id) == 0
         case .unsubscribe(let filters, _, _): filters.allSatisfy { $0.exact != nil }
         case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
         case .startPostponed, .continueActivation, .checkAccess: false
         }
     }
 
-    private func startsWildcard(_ job: TopicWork.Job) -> Bool {
+    /// See ``ShardContext/repeatedEntryCount(_:_:)``. Returns 0 for a wildcard.
+    private func repeatedEntryCount(of id: SubscribeTask.ID) -> Int {
+        guard let task = context.subscriptions[task: id], let name = task.filter.exact,
+            let sessionIndex = context.sessions.index(of: task.connection), let topic = context.topics.index(of: name)
+        else { return 0 }
+        return context.repeatedEntryCount(sessionIndex, topic)
+    }
+
+    /// Counts the cursor entries that a reply repeats towards the limits on work and on unread replies. Otherwise,
+    /// small requests could cause thousands of large replies at once.
+    private func chargeRepeatedEntries(_ count: Int, _ sessionIndex: SessionIndex) {
+        guard count > 0 else { return }
+        topicWork.spend(1 + count / Self.entriesPerTopic, costing: 1)
+        guard context.sessions[sessionIndex].isCongested else { return }
+        topicWork.countUnreadTopics(count, of: context.sessions[sessionIndex].connection)
+    }
+
+    private func mayCauseLargeReply(_ job: TopicWork.Job) -> Bool {
         switch job {
-        case .start, .startPostponed, .activate: !isForNamedTopics(job)
+        case .start, .startPostponed, .activate: !isCheap(job)
         case .continueActivation, .unsubscribe, .leave, .checkAccess: false
         }
     }
@@ -110,11 +131,11 @@ final class TopicWorker {
         var rest: TopicWork.Job? = job
         while let job = rest, let sessionIndex = context.sessions.index(of: connection) {
             if context.isEvicted(sessionIndex) { return topicWork.suspend(job, of: connection) }
-            if topicWork.hasTooManyUnreadTopics(connection), startsWildcard(job) {
+            if topicWork.hasTooManyUnreadTopics(connection), mayCauseLargeReply(job) {
                 return topicWork.suspend(job, of: connection)
             }
             rest = perform(job, sessionIndex, &turn)
-            if topicWork.isExhausted, let rest, !isForNamedTopics(rest) { break }
+            if topicWork.isExhausted, let rest, !isCheap(rest) { break }
         }
         topicWork.end(for: connection, rest: rest)
         if let sessionIndex = context.sessions.index(of: connection) {
@@ -138,6 +159,7 @@ final class TopicWorker {
             return findWildcardStarts(id, filter, after: nil, sessionIndex, &turn)
         case .activate(let id):
             if context.subscriptions[task: id]?.filter.exact == nil { return registerWildcard(id, sessionIndex, &turn) }
+            chargeRepeatedEntries(repeatedEntryCount(of: id), sessionIndex)
             subscriptionLifecycle.activate(id, &turn)
             return nil
         case .continueActivation: return continueActivation(sessionIndex, &turn)
@@ -199,7 +221,7 @@ final class TopicWorker {
         // Scanning the cursors and normalizing the filter count towards the work limit. About 16 cursor entries, or 8
         // non-ASCII bytes of the filter, cost as much as one topic.
         let nonASCIIBytes = task.filter.text.utf8.count { $0 >= 0x80 }
-        topicWork.spend(min(task.entryCount / 16 + nonASCIIBytes / 8, topicWork.left))
+        topicWork.spend(min(task.entryCount / Self.entriesPerTopic + nonASCIIBytes / 8, topicWork.left))
         topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
     }
@@ -255,7 +277,13 @@ final class TopicWorker {
             topicWork[existingActivationOf: connection].task, topicWork[existingActivationOf: connection].presenceBefore
         )
         context.sessions[sessionIndex].completeDeferredReply()
-        if context.canAffordReply(ofBytes: replyBytes(listing: found, task, sessionIndex)) {
+        // The reply is built in one step. Over many topics, even the entries that are free to keep add up.
+        var repeated = 0
+        for topic in found { repeated += context.repeatedEntryCount(sessionIndex, topic) }
+        if repeated <= context.settings.connections.pendingCursorEntries,
+            context.canAffordReply(ofBytes: replyBytes(listing: found, task, sessionIndex))
+        {
+            chargeRepeatedEntries(repeated, sessionIndex)
             sendCursors(of: found, task, sessionIndex, &turn)
         } else {
             // The subscription is already registered, so a refusal alone would not end it.
