@@ -121,6 +121,15 @@ def test_one_reply_cannot_repeat_more_entries_than_the_limit(one_loop, connect_c
         client.subscribe("rooms/#")
 
 
+def test_a_live_subscription_keeps_no_offsets_that_a_summary_entry_covers(node, connect_client, topic):
+    client = connect_client(node)
+    client.create(topic)
+    cursor = made_up_cursor(1_000)
+    summary = {list(cursor)[-1]: 2**53 - 1}
+    assert client.subscribe(topic, since=cursor | summary)["cursor"] == cursor | summary
+    assert client.subscribe(topic)["cursor"] == summary
+
+
 def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, connect_client, topic):
     client = connect_client(node)
     filters = [f"{topic}/{'/'.join(levels)}" for levels in itertools.product("+a", repeat=7)]

@@ -76,7 +76,9 @@ package final class Feeds {
         } else if case .selective = feed.stage {
             context.sessions[sessionIndex].feeds[existing: topic].stage = .selective(seen: seen, after: after)
         } else {
-            move(sessionIndex, topic, to: .selective(seen: seen, after: after), &turn)
+            // The check above runs again after each batch of messages, and would scan all redundant offsets each time.
+            let kept = seen.excessEntryCount > 0 ? seen.reduced : seen
+            move(sessionIndex, topic, to: .selective(seen: kept, after: after), &turn)
         }
     }
 
