@@ -50,6 +50,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     var usage = RecentUsage()
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
+    /// The bytes that the HTTP handlers have written since their last flush.
+    private var unflushedBytes = 0
+    private var encryptionSteps = EncryptionSteps.small
 
     /// The maximum number of unanswered requests on a connection. The relay keeps further requests in its buffer.
     ///
@@ -453,10 +456,24 @@ extension HTTPRelay: HTTPStreamTransport {
         // then find that the request's body is invalid. A proxy would take the second response as the answer to the
         // next request, which may be another client's.
         guard responses < requests else { return promise?.fail(ChannelError.outputClosed) ?? () }
-        context.write(data, promise: promise)
+        let bytes: ByteBuffer = unwrapInboundIn(data)
+        unflushedBytes += bytes.readableBytes
+        // The HTTP encoder's buffers stay as large as the largest head that it has written.
+        guard isSecure else { return context.write(wrapOutboundOut(bytes.withoutSpareStorage()), promise: promise) }
+        // Work on a copy, because a flush can call back into the relay.
+        var steps = encryptionSteps
+        steps.write(bytes, to: context, promise: promise)
+        encryptionSteps = steps
     }
 
-    func streamFlushes() { context?.flush() }
+    func streamFlushes() {
+        guard let context else { return }
+        let (byteCount, channel) = (unflushedBytes, context.channel)
+        unflushedBytes = 0
+        encryptionSteps = .small
+        context.flush()
+        front.confined?.checkMemory(afterResponding: byteCount, on: channel)
+    }
 
     func streamWantsToRead() {
         // While an upgrade is waiting, stop reading: the bytes after the upgrade request are not HTTP.

@@ -59,8 +59,7 @@ extension FrontLoop {
         }
         for channel in sessionlessChannels.all {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
-            let unsent = (try? channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
-            var bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + unsent + tlsBytes(of: channel)
+            var bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + channel.unsentBytes + tlsBytes(of: channel)
             bytes += channel.descriptor.map(SocketMemory.bytes) ?? 0
             let address = NetworkAddress(channel.remoteAddress)?.subscriber
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
@@ -112,13 +111,21 @@ extension FrontLoop {
     ///
     /// - Parameter isShared: whether other connections hold the same bytes. If so, closing this one would free nothing.
     func checkMemory(afterWriting byteCount: Int, isShared: Bool, to client: ClientConnection) {
-        guard isInEmergency(afterBuffering: byteCount), !isShared, let transport = client.transport,
-            case .channel(let context) = transport,
-            transport.bufferedBytes >= (bufferGuard?.isCritical == true ? 1 : EvictionOrder.largeBytes)
+        guard isInEmergency(afterBuffering: byteCount), !isShared, case .channel(let context) = client.transport
         else { return }
+        resetIfOutputWaits(in: context.channel, of: client)
+    }
+
+    /// Like ``checkMemory(afterWriting:isShared:to:)``, for an HTTP connection.
+    func checkMemory(afterResponding byteCount: Int, on channel: any Channel) {
+        if isInEmergency(afterBuffering: byteCount) { resetIfOutputWaits(in: channel, of: nil) }
+    }
+
+    private func resetIfOutputWaits(in channel: any Channel, of client: ClientConnection?) {
+        guard channel.unsentBytes >= (bufferGuard?.isCritical == true ? 1 : EvictionOrder.largeBytes) else { return }
         recordEmergencyEnd(of: client)
-        if let descriptor = transport.descriptor { SocketMemory.reset(descriptor) }
-        closeAtOnce(context.channel)
+        if let descriptor = channel.descriptor { SocketMemory.reset(descriptor) }
+        closeAtOnce(channel)
     }
 
     /// Whether the shortage is critical, so that deliveries must not keep new copies. Cheap while there is no shortage.

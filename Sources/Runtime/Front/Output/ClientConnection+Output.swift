@@ -157,12 +157,12 @@ extension ClientConnection {
         let isShared = outbound.descriptor != nil && outbound.unsharedBytes < Outbound.shortWrite
         outbound.unsharedBytes = 0
         var rest = outbound.drain()[...]
-        var unencrypted = 0
+        var steps: EncryptionSteps = loop.bufferGuard?.isCritical == true ? .small : .large
         var copiedBytes = 0
         outbound.isWritingToChannel = true
         while let bytes = Outbound.removeWrite(from: &rest, copiedBytes: &copiedBytes) {
             guard outbound.descriptor != nil else {
-                writeToTLS(bytes, context, unencrypted: &unencrypted)
+                steps.write(bytes, to: context, promise: nil)
                 continue
             }
             guard rest.isEmpty else {
@@ -181,22 +181,6 @@ extension ClientConnection {
         outbound.isWritingToChannel = false
         context.flush()
         loop.checkMemory(afterWriting: byteCount, isShared: isShared && copiedBytes < Outbound.shortWrite, to: self)
-    }
-
-    /// Passes bytes to TLS, and flushes the channel after every ``Outbound/encryptionStep`` bytes.
-    ///
-    /// - Parameter unencrypted: the number of bytes that were passed since the last flush.
-    private func writeToTLS(_ bytes: ByteBuffer, _ context: ChannelHandlerContext, unencrypted: inout Int) {
-        var rest = bytes
-        while unencrypted + rest.readableBytes > Outbound.encryptionStep,
-            let step = rest.readSlice(length: Outbound.encryptionStep - unencrypted)
-        {
-            if step.readableBytes > 0 { context.write(wrapOutboundOut(step), promise: nil) }
-            context.flush()
-            unencrypted = 0
-        }
-        unencrypted += rest.readableBytes
-        context.write(wrapOutboundOut(rest), promise: nil)
     }
 
     /// Allows direct sends to the socket again, if no other output is pending.

@@ -16,11 +16,6 @@ package struct Outbound {
     /// Frames smaller than this many bytes are combined into one write when they go through the NIO channel.
     static let shortWrite = 4_096
 
-    /// The maximum number of bytes to encrypt at once. NIOSSL never shrinks its output buffer. Without this limit, each
-    /// connection would keep a buffer as large as its largest message. The value leaves room for the overhead of TLS,
-    /// so that the output fits into 64 KiB.
-    static let encryptionStep = 60 << 10
-
     /// The socket for direct writes; nil for TLS.
     let descriptor: CInt?
     /// The frames written since the last flush.

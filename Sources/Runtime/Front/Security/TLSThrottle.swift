@@ -78,9 +78,7 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var isAnswered = false
     /// Whether a read from the socket is postponed until the scheduler runs this connection's next step.
     private var isReadHeld = false
-    /// The size of NIOSSL's buffer for encrypted output, in bytes. NIOSSL never shrinks this buffer, even if
-    /// `maximumPreservedOutboundBufferCapacity` is set.
-    private var outputCapacity = 0
+    private var output = EncryptedOutput()
 
     init(scheduler: HandshakeScheduler, front: FrontPort, address: NetworkAddress?, sniffer: Sniffer) {
         self.scheduler = scheduler
@@ -90,7 +88,9 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     /// The approximate memory that TLS needs for this connection, in bytes.
-    var heldBytes: Int { outputCapacity + (sniffer == nil ? 0 : Self.handshakeBytes) }
+    var heldBytes: Int {
+        output.heldBytes(besides: context?.channel.unsentBytes ?? 0) + (sniffer == nil ? 0 : Self.handshakeBytes)
+    }
 
     fileprivate var isOpen: Bool { context != nil }
 
@@ -142,8 +142,9 @@ final class TLSThrottle: ChannelDuplexHandler {
         // timeout when the node first answers. The client then has the full time to finish the handshake.
         if !isAnswered, wasDelayed { sniffer?.restartTimeout() }
         isAnswered = true
-        outputCapacity = max(outputCapacity, unwrapOutboundIn(data).capacity)
-        context.write(data, promise: promise)
+        let encrypted = unwrapOutboundIn(data)
+        let bytes = output.bufferToSend(encrypted, unsentBytes: context.channel.unsentBytes)
+        context.write(NIOAny(bytes), promise: promise)
     }
 
     /// Passes the buffered input to TLS, and resumes reading from the socket.

@@ -32,7 +32,7 @@ enum Transport {
     /// The output that the socket has not accepted yet, in bytes.
     var bufferedBytes: Int {
         guard case .channel(let context) = self else { return 0 }
-        return (try? context.channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
+        return context.channel.unsentBytes
     }
 
     /// Sets a socket option. Does nothing if the socket has closed.
@@ -89,6 +89,9 @@ enum Transport {
 }
 
 extension Channel {
+    /// The output that the socket has not accepted yet, in bytes. Use it only on the channel's event loop.
+    var unsentBytes: Int { (try? syncOptions?.getOption(.bufferedWritableBytes)) ?? 0 }
+
     /// The descriptor of the channel's socket; nil if it has closed. Use it only on the channel's event loop.
     var descriptor: CInt? {
         // We could call `withUnsafeTransportIfAvailable` here, but it is many times slower than this cast, because it
