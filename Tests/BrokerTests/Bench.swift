@@ -48,6 +48,7 @@ final class Bench {
     /// The presence changes that were announced since the last call of ``announced(echoing:node:)``.
     private var changes: [PresenceChange] = []
     private var presences: [PresenceKey: PresenceEntry] = [:]
+    private var presenceCounts: [PresenceScope: Int] = [:]
     private var generations: [UInt32: UInt32] = [:]
 
     init(
@@ -341,7 +342,10 @@ final class Bench {
                 presences[key] = nil
                 (what, entry) = (.left, before!)
             }
-            let count = presences.keys.count { $0.scope == change.key.scope }
+            var count = presenceCounts[change.key.scope, default: 0]
+            if what == .joined { count += 1 }
+            if what == .left { count -= 1 }
+            presenceCounts[change.key.scope] = count
             return PresenceEvent(what, change.key, entry, node: node, id: id, count: count)
         }
         run { $0.presenceChanged(events, at: now, into: &$1) }

@@ -4,7 +4,7 @@ import Testing
 
 /// The work for one input must not grow with the amount of data that clients have created on a loop.
 ///
-/// Each input is given to a shard with little data and to one with thousands of items of each kind. The test compares
+/// Each input is given to a shard with little data and to one that is filled to its default limits. The test compares
 /// the numbers of instructions, which shows if an input causes a scan of all items. A new command does not compile here
 /// until it has an ``Input``.
 @Suite("The work of one input")
@@ -15,7 +15,7 @@ struct WorkPerInputTests {
         case createTopic, changeTopic, destroyTopic, listTopics, describeTopic, topicPermission
         case history, row, query, cancelQuery, authenticate, listPresence, setPresence, typing
         case request, reply, acknowledge, report, followFigures, trace, ping
-        case instruct
+        case instruct, subscribeFiltered, joinTopic, respond, joinGroup, createGroup
         case connect, disconnect, member, responder, groupMember, congested, replicated, time, consumer
     }
 
@@ -60,20 +60,17 @@ struct WorkPerInputTests {
         #endif
     }()
 
-    /// Counting takes minutes, so the inputs are split into this many test cases, which run in parallel.
-    static let shares = 3
-
     @Test(
-        "is the same in a crowd as on a loop where hardly anybody is",
-        .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: 0..<shares)
-    func constant(share: Int) {
-        var suspects = Input.allCases.enumerated().filter { $0.offset % Self.shares == share }.map(\.element)
+        "is the same at the default limits as on a loop where hardly anybody is",
+        .enabled(if: isOptimized, "instructions are counted in release builds"))
+    func constant() {
+        var suspects = Input.allCases
         var growths: [Input: Int] = [:]
         // A key can be unlucky, and collide with many others in a dictionary. A new crowd has other collisions, because
         // Swift seeds each dictionary with its address. The old crowds stay alive, so that no address is used twice.
         var crowds: [Crowd] = []
         while !suspects.isEmpty, crowds.count < 3 {
-            let many = Crowd(size: Crowd.full)
+            let many = Crowd(isFull: true)
             crowds.append(many)
             guard let measured = measure(suspects, in: many) else {
                 return print("instructions are not counted: the system lets no process trace another")
@@ -81,16 +78,16 @@ struct WorkPerInputTests {
             growths = measured.filter { $0.value > Self.allowedGrowth }
             suspects = Array(growths.keys)
         }
-        #expect(growths.isEmpty, "these inputs take more instructions among \(Crowd.full): \(growths)")
+        #expect(growths.isEmpty, "these inputs take more instructions at the limits: \(growths)")
     }
 
     /// Inserting into an array moves the elements behind it, which takes two instructions for each. A scan of all
     /// elements takes more.
-    private static let allowedGrowth = 8 * Crowd.full
+    private static let allowedGrowth = 3 * ShardSettings().connections.subscriptions
 
     /// At most how many more instructions each input takes in `many` than in a small crowd; nil if counting fails.
     private func measure(_ inputs: [Input], in many: Crowd) -> [Input: Int]? {
-        let (few, rehearsal) = (Crowd(size: 20), Crowd(size: 20))
+        let (few, rehearsal) = (Crowd(isFull: false), Crowd(isFull: false))
         var growths: [Input: Int] = [:]
         for input in Input.allCases {
             // Swift sets up types and globals at their first use. That work must not be counted.
@@ -116,43 +113,78 @@ struct WorkPerInputTests {
             }
             growths[input] = growth
         }
+        // A refusal is cheap, so it would hide the work of an input.
+        let usualCodes: [String] = few.refusals.map { $0.code }
+        let refusedAtLimits: [Refusal] = many.refusals.filter { !usualCodes.contains($0.code) }
+        #expect(refusedAtLimits.isEmpty)
         return growths
     }
 }
 
-/// A shard with many items of each kind that clients can create.
+/// A shard with the default settings, and with items of each kind that clients can create.
+///
+/// A full crowd reaches each limit, and checks that one more item is refused. Then it removes a few items, so that the
+/// measured inputs are accepted.
 private final class Crowd {
-    /// Enough items to make a scan visible, and few enough to create them within seconds.
-    static let full = 2_000
+    private static let limits = ShardSettings()
+    /// The number of items of each kind in a crowd that is not full.
+    private static let few = 40
+    /// How many items are removed again. This is enough for all attempts at all inputs.
+    private static let headroom = 32
 
-    let bench: Bench
-    let size: Int
+    /// The kinds of subscription that use a presence entry.
+    private enum Role: CaseIterable {
+        case member, responder, groupMember
+
+        func subscription(to name: String) -> Command {
+            switch self {
+            case .member: Command.follow(name, presence: .member)
+            case .responder: Command.follow(name, responds: true)
+            case .groupMember: Command.follow(name, group: Command.GroupOptions(name: "g"))
+            }
+        }
+    }
+
+    private let bench: Bench
+    private let isFull: Bool
+    /// The number of rooms, and of the connections in the hall.
+    private let size: Int
     /// A client with almost as many subscriptions as are allowed.
-    let client: ConnectionID
-    /// A client that waits for as many replies.
-    let waiting: ConnectionID
+    private let client: ConnectionID
+    /// A client whose filters are almost as large as allowed.
+    private let filtering: ConnectionID
+    /// For each role, a client that has it in almost as many topics as are allowed.
+    private var regulars: [Role: ConnectionID] = [:]
+    /// The refusals since the last check of a limit.
+    private(set) var refusals: [Refusal] = []
     /// The number by which the last responder answers its request.
     private var lastRequest: UInt64 = 0
+    /// The local sequence number up to which records are replicated.
+    private var replicatedThrough: UInt64 = 0
     private var nextIndex: UInt32 = 100_000
 
-    init(size: Int) {
-        self.size = size
-        var settings = ShardSettings()
-        settings.presence.perLoop = .max
-        settings.presence.perConnection = .max
-        settings.requests.perConnection = .max
-        settings.connections.pendingRequests = .max
-        bench = Bench(settings: settings)
+    init(isFull: Bool) {
+        self.isFull = isFull
+        size = isFull ? Self.limits.connections.subscriptions : Self.few
+        bench = Bench(settings: Self.limits)
         bench.keepsNotices = false
         client = bench.open(0)
-        waiting = bench.open(1)
+        filtering = bench.open(1)
+        bench.onReply = { [unowned self] _, _, reply in
+            if case .refused(let refusal) = reply { refusals.append(refusal) }
+        }
         bench.run { [bench] shard, effects in shard.startQueueGroups(at: bench.now, into: &effects) }
-        for name in ["hall", "work", "queue"] { bench.create(name) }
+        for name in ["hall", "work", "queue", "quiet"] { bench.create(name) }
         bench.create("rows", kind: .table)
+        for number in numbers(below: Self.limits.presence.perConnection) { bench.create("desks/\(number)") }
         for number in 0..<size { bench.create("rooms/\(number)") }
         for number in 0..<size { enter(UInt32(number)) }
-        for number in 0..<size * 9 / 10 { fill(number) }
-        _ = bench.announced(echoing: false)
+        fillSubscriptions()
+        fillFilters()
+        fillGroups()
+        fillPresence()
+        fillTopics()
+        fillPendingRequests()
         bench.onNotice = { [unowned self] _, notice in
             if case .request(let request) = notice { lastRequest = request.replyTo }
         }
@@ -165,19 +197,152 @@ private final class Crowd {
         bench.send(.follow("hall", presence: .observer), from: member)
         bench.send(.follow("rooms/\(number)", conditions: [.event("e\(number)")], presence: .typing), from: member)
         bench.send(.follow("lobbies/\(number)/+", presence: .typing), from: member)
-        confirm()
+        bench.runUntilIdle()
         bench.send(.followFigures, from: member)
         tell(.responder, "work", "far\(number)")
         tell(.groupMember, "queue", "far\(number)")
         tell(.groupMember, "rooms/\(number)", "far\(number)")
     }
 
-    private func fill(_ number: Int) {
-        let wanted = Command.Condition.field("n", equals: Array("\(number)".utf8))
-        bench.send(.follow("rooms/\(number)", conditions: [wanted]), from: client)
-        bench.send(ask, from: waiting)
-        bench.send(.say("hall", "1", .replicated), from: waiting)
-        bench.send(.follow("late/\(number)/+"), from: waiting)
+    private func fillSubscriptions() {
+        for number in 0..<size {
+            let wanted = Command.Condition.field("n", equals: Array("\(number)".utf8))
+            complete(.follow("rooms/\(number)", conditions: [wanted]), from: client)
+        }
+        expectRefusal(Refusal.subscriptionLimit(size).sentence) { complete(.follow("quiet"), from: client) }
+        for number in (size - Self.headroom)..<size {
+            complete(.unsubscribe([filter("rooms/\(number)")]), from: client)
+        }
+    }
+
+    private func fillFilters() {
+        let total = Self.limits.connections.selectorBytes
+        let largest = Self.limits.connections.selectorBytesPerSubscription
+        func subscribe(_ number: Int) {
+            let event = String(number) + String(repeating: "e", count: largest - String(number).count)
+            complete(.follow("desks/\(number)", conditions: [.event(event)]), from: filtering)
+        }
+        // Each filter takes a few bytes more than its text, so the last one does not fit.
+        let fitting = total / largest - 1
+        for number in 0..<(isFull ? fitting : 1) { subscribe(number) }
+        expectRefusal("at most \(total)") { subscribe(fitting) }
+    }
+
+    /// Creates groups with one member each. None are removed, because a user with few groups may exceed the limits.
+    private func fillGroups() {
+        let limits = Self.limits.groups
+        func join(_ number: Int, in name: String, as user: String, acknowledges: Bool) {
+            let group = Command.GroupOptions(name: "g\(number)", acknowledges: acknowledges)
+            complete(.follow(name, group: group), from: newcomer(user))
+        }
+        // One user cannot reach the limits for groups with acknowledgements, so four users take turns.
+        func create(_ number: Int, in name: String) {
+            join(number, in: name, as: "worker\(number % 4)", acknowledges: true)
+        }
+        for number in numbers(below: limits.limit) { create(number, in: "desks/\(number / limits.perTopic)") }
+        let fullTopic = Refusal.groupLimit(topic("desks/0"), own: limits.perTopic / 4, all: limits.perTopic)
+        expectRefusal(fullTopic.sentence) { create(limits.limit, in: "desks/0") }
+        let fullCluster = Refusal.groupLimit(nil, own: limits.limit / 4, all: limits.limit)
+        expectRefusal(fullCluster.sentence) { create(limits.limit, in: "quiet") }
+
+        for number in numbers(below: limits.joinedPerTopic) {
+            join(number, in: "desks/0", as: "joiner", acknowledges: false)
+        }
+        expectRefusal(Refusal.consumerGroupLimit(limits.joinedPerTopic, isPerTopic: true).sentence) {
+            join(limits.joinedPerTopic, in: "desks/0", as: "joiner", acknowledges: false)
+        }
+    }
+
+    /// Adds topic members, responders and group members. They share the loop's limit with those of ``fillGroups()``.
+    private func fillPresence() {
+        let limits = Self.limits.presence
+        let desks: [String] = numbers(below: limits.perConnection).map { "desks/\($0)" }
+        var remaining = limits.perLoop - Self.limits.groups.limit - Self.limits.groups.joinedPerTopic
+        for role in Role.allCases {
+            let regular = newcomer("regular")
+            regulars[role] = regular
+            for desk in desks { complete(role.subscription(to: desk), from: regular) }
+            remaining -= desks.count
+            expectRefusal(Refusal.presenceLimit(limits.perConnection).sentence) {
+                complete(role.subscription(to: "quiet"), from: regular)
+            }
+        }
+        while isFull, remaining > 0 {
+            for role in Role.allCases {
+                // Each guest is another user, because the rate of a user's presence changes is limited.
+                let guest = newcomer("guest\(remaining)")
+                for desk in desks.prefix(remaining) { complete(role.subscription(to: desk), from: guest) }
+                remaining = max(0, remaining - desks.count)
+            }
+        }
+        for role in Role.allCases {
+            expectRefusal(Refusal.presenceLimit(limits.perLoop).sentence) {
+                complete(role.subscription(to: "quiet"), from: newcomer("regular"))
+            }
+        }
+        for regular in regulars.values {
+            for desk in desks.suffix(Self.headroom) { complete(.unsubscribe([filter(desk)]), from: regular) }
+        }
+    }
+
+    private func fillTopics() {
+        for number in numbers(below: Self.limits.topics.limit - bench.ledger.topicCount) {
+            bench.create("spare/\(number)")
+        }
+        expectRefusal("has \(Self.limits.topics.limit) topics") {
+            bench.send(.createTopic(Command.CreateTopic(name: topic("extra"))), from: client)
+        }
+        for number in 0..<Self.headroom { _ = bench.ledger.destroyTopic(topic("spare/\(number)"), authorizedBy: nil) }
+        bench.deliver()
+        bench.runUntilIdle()
+    }
+
+    /// Sends requests that never get an answer. None are removed, because other users may exceed the loop's limit.
+    private func fillPendingRequests() {
+        let limits = Self.limits.requests
+        var requester = client
+        for number in numbers(below: limits.perLoop) {
+            if number % limits.perConnection == 0 { requester = newcomer("requester") }
+            bench.send(ask, from: requester)
+        }
+        expectRefusal(Refusal.requestFailed(.tooMany(limits.perConnection)).sentence) {
+            bench.send(ask, from: requester)
+        }
+        expectRefusal(Refusal.requestFailed(.nodeBusy).sentence) { bench.send(ask, from: newcomer("requester")) }
+
+        replicatedThrough = bench.ledger.sequence
+        let (publisher, subscriber) = (newcomer(), newcomer())
+        for number in numbers(below: Self.limits.connections.pendingRequests) {
+            bench.send(.say("quiet", "1", .replicated), from: publisher)
+            bench.deliver()
+            bench.send(.follow("late/\(number)/+"), from: subscriber)
+        }
+        for waiting in [publisher, subscriber] {
+            expectRefusal(Refusal.rateLimited.sentence) { bench.send(.follow("quiet"), from: waiting) }
+        }
+    }
+
+    /// A number for each item that this crowd creates of a kind with this limit.
+    private func numbers(below limit: Int) -> Range<Int> { 0..<(isFull ? limit : Self.few) }
+
+    /// Sends a command, and gives the shard everything that it needs for the reply.
+    private func complete(_ command: Command, from connection: ConnectionID) {
+        bench.send(command, from: connection)
+        bench.replicate()
+        _ = bench.announced()
+        bench.runUntilIdle()
+    }
+
+    /// Checks that nothing has been refused so far, and that a full crowd refuses one more item with these words.
+    private func expectRefusal(_ words: String, of addOneMore: () -> Void) {
+        let early: Refusal? = refusals.first
+        #expect(early == nil, "refused before this limit was reached: \(words)")
+        refusals = []
+        guard isFull else { return }
+        addOneMore()
+        let sentence: String = refusals.first?.sentence ?? "not refused"
+        #expect(sentence.contains(words))
+        refusals = []
     }
 
     private var ask: Command { .request(Command.Ask(topic: topic("work"), payload: [49])) }
@@ -216,9 +381,9 @@ private final class Crowd {
     }
 
     /// Opens another connection.
-    private func newcomer() -> ConnectionID {
+    private func newcomer(_ user: String = "alice") -> ConnectionID {
         nextIndex += 1
-        return bench.open(nextIndex)
+        return bench.open(nextIndex, Principal(user: user, roles: ["user"]))
     }
 
     private func count(_ command: Command, from connection: ConnectionID? = nil) -> Int? {
@@ -249,6 +414,16 @@ private final class Crowd {
             bench.send(.follow(room + "/#"), from: client)
             confirm()
             return count(.unsubscribe([filter(room + "/#")]))
+        case .subscribeFiltered: return count(.follow(room, conditions: [.event("e\(attempt)")]), from: filtering)
+        case .joinTopic: return count(Role.member.subscription(to: room), from: regulars[.member])
+        case .respond, .joinGroup:
+            let role: Role = input == .respond ? .responder : .groupMember
+            return bench.instructions {
+                bench.send(role.subscription(to: room), from: regulars[role]!)
+                confirm()
+            }
+        case .createGroup:
+            return count(.follow(room, group: Command.GroupOptions(name: "new", acknowledges: true)), from: newcomer())
         case .consumer:
             bench.send(.consumer(.open(.init(name: "c", resumes: false, expiry: .zero, window: 1))), from: client)
             return count(.consumer(.subscribe([.init(.init(filter(room)), guarantee: .atLeastOnce)])))
@@ -311,7 +486,10 @@ private final class Crowd {
                 bench.drain(newcomer)
             }
         case .replicated:
-            return bench.instructions { bench.run { shard, effects in shard.replicated(through: 1, into: &effects) } }
+            replicatedThrough += 1
+            return bench.instructions {
+                bench.run { shard, effects in shard.replicated(through: replicatedThrough, into: &effects) }
+            }
         case .time: return bench.instructions { bench.wait(.milliseconds(100)) }
         }
     }
