@@ -133,6 +133,32 @@ struct ClientScenarios {
         }
     }
 
+    @Test("with extreme values connect, subscribe and receive messages in MQTT, Pusher and Centrifugo")
+    func extremeValues() throws {
+        let shared = try TopicName("open")
+        let ignored: [String] = RandomClients.writtenTopics + ["$groups"]
+        var missing = Set(Milestone.allCases)
+        // The seeds are fixed, because a single run need not reach every milestone.
+        for seed in UInt64(1)...8 {
+            let world = World(seed: seed)
+            world.acknowledgements.ignored = Set(try ignored.map { try TopicName($0) })
+            world.startCluster(of: 3, settings(loops: 2))
+            world.create(shared, on: 0)
+            world.run(for: .seconds(6))
+            let clients = RandomClients(in: world)
+            for step in 0..<2_000 {
+                clients.connectOne()
+                if step % 20 == 0 { world.publish("\(step)", to: shared, on: step % 3) }
+                world.run(for: .milliseconds(1))
+            }
+            world.run(for: .seconds(12))
+            let problems = world.recoverAndCheck() + world.sessionLeaks
+            #expect(problems.isEmpty, "seed \(seed)")
+            missing.subtract(clients.milestones)
+        }
+        #expect(missing.isEmpty)
+    }
+
     private func settings(loops: Int) -> VirtualNode.Settings {
         var settings = VirtualNode.Settings()
         settings.loops = loops

@@ -30,7 +30,7 @@ struct Mixture {
         contested = try TopicName("contested")
         randomClients = RandomClients(in: world)
         tableClients = TableClients(of: try TopicName("table"), in: world)
-        let visited = try RandomClients.topics.flatMap { [try TopicName($0), try TopicName("$dead/\($0)")] }
+        let visited = try RandomClients.writtenTopics.map { try TopicName($0) }
         world.acknowledgements.ignored = Set([short, inMemory, contested] + visited)
         workClients = world.seed % 10 == 5 ? try WorkClients(in: world) : nil
     }

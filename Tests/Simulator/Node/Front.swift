@@ -5,6 +5,13 @@ import Model
 
 /// The event loops of a process, with the connections of its clients.
 package final class Front {
+    /// The Pusher app of every node. Each channel has the same name as its topic.
+    static let pusherApp: PusherApp = {
+        var settings = PusherApp.Settings.development
+        settings.isWellKnown = false
+        return PusherApp(settings)
+    }()
+
     private(set) var loops: [VirtualLoop] = []
     private var sessionCount = 0
     private unowned let process: VirtualProcess
@@ -42,8 +49,18 @@ package final class Front {
     ) -> VirtualConnection {
         sessionCount += 1
         let principal = Principal(user: "somebody", roles: ["user"], expiry: expiry)
-        return loops[sessionCount % loops.count].open(
-            client, session: "session-\(sessionCount)", as: principal, speaking: conversation(at: address))
+        let dialect = conversation(at: address)
+        let loop = sessionCount % loops.count
+        var session = "\(process.boot)-\(loop)-session-\(sessionCount)"
+        if dialect is PusherConversation {
+            // A socket id can only be made from a session name in the format of a real node.
+            let prefix = process.boot.low % SessionName.prefixes.upperBound
+            session = SessionName(prefix: prefix, number: UInt64(sessionCount)).text
+        }
+        // Without a principal, the client must authenticate in its own protocol.
+        var admitted: Principal?
+        if case .success(let chosen) = dialect.principal(given: .success(principal)) { admitted = chosen }
+        return loops[loop].open(client, session: session, as: admitted, speaking: dialect)
     }
 
     private func conversation(at address: String) -> any Dialect {
@@ -51,6 +68,8 @@ package final class Front {
         let query = parts.count == 2 ? parts[1] : ""
         let time = process.node.wall
         var context = ConversationContext(node: "node-\(process.node.index)", cluster: "virtual") { time }
+        context.pusher = PusherApps([Self.pusherApp])
+        context.centrifugo = VirtualAuthority()
         if let open = DialectTable.stream(forPath: parts[0]) {
             let items = Dictionary(
                 uniqueKeysWithValues: query.split(separator: "&").map { item in
@@ -71,6 +90,20 @@ package final class Front {
     }
 
     func end() { for loop in loops { loop.end() } }
+}
+
+/// Verifies Centrifugo's tokens. In the simulation, such a token is the value of its claim `exp`.
+private final class VirtualAuthority: CentrifugoAuthority {
+    let settings = CentrifugoSettings()
+
+    func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
+        let channel = isForSubscription ? "open" : ""
+        return Array(#"{"sub":"somebody","channel":"\#(channel)","exp":\#(token)}"#.utf8)
+    }
+
+    func principal(user: String, claims: [UInt8]?, at now: WallTime) throws(Refusal) -> Principal {
+        Principal(user: user, roles: ["user"])
+    }
 }
 
 /// The client at the other end of a connection.

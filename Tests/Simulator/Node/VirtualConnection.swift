@@ -19,6 +19,8 @@ final class VirtualConnection {
     private var isOpen = true
     private var isCongested = false
     private var waiting = 0
+    /// The number of the latest timer. A new timer cancels the earlier ones.
+    private var timerNumber = 0
     private var lastDown = MonotonicTime.zero
     private var lastUp = MonotonicTime.zero
 
@@ -58,17 +60,29 @@ final class VirtualConnection {
         }
     }
 
+    /// Sends a binary message from the client to the node.
+    func send(binary bytes: [UInt8]) {
+        lastUp = max(lastUp, world.now + world.randomDuration(Self.delay))
+        world.at(lastUp) { [weak self] in
+            guard let self, isOpen else { return }
+            perform(conversation.steps(forBinary: bytes) ?? [])
+        }
+    }
+
     /// The client disconnects.
     func close() {
         guard isOpen else { return }
         isOpen = false
+        let requests = conversation.finalRequests()
+        if !requests.isEmpty { loop?.afterEffects { $0.submit(requests, from: self.id) } }
         loop?.closed(self)
     }
 
     /// The node closes the connection. The client first receives what is already on the way.
-    func end() {
+    func end(code: UInt16 = 1000, reason: String = "") {
         guard isOpen else { return }
-        loop?.closed(self)
+        if let message = conversation.lastMessage(beforeClosingWith: code, reason: reason) { deliver(message) }
+        close()
         disconnectClient()
     }
 
@@ -107,12 +121,18 @@ final class VirtualConnection {
         for step in steps {
             switch step {
             case .send(let text), .sendBinary(let text): deliver(text)
-            case .close: loop?.afterEffects { _ in self.end() }
-            case .logIn, .setReading, .updateEncoding: preconditionFailure("no simulated client speaks MQTT")
+            case .close(let code, let reason): loop?.afterEffects { _ in self.end(code: code, reason: reason) }
+            case .logIn(_, let password, let reference):
+                // In the simulation, a password is a token.
+                perform([.request(Request(reference: reference, command: .authenticate(token: password)))])
+            case .setReading: break  // A real node also gets input that it has read before the pause.
+            case .updateEncoding: break  // The encoding is looked up for each event.
             case .yield: perform(conversation.stepsAfterYield())
             case .wake(let delay):
+                timerNumber += 1
+                let number = timerNumber
                 world.after(delay) { [weak self] in
-                    guard let self, isOpen else { return }
+                    guard let self, isOpen, timerNumber == number else { return }
                     perform(conversation.stepsWhenDue())
                 }
             case .request(let request): loop?.afterEffects { if self.isOpen { $0.submit([request], from: self.id) } }

@@ -60,12 +60,12 @@ final class VirtualLoop {
     // MARK: Shard input
 
     func open(
-        _ peer: any VirtualPeer, session: String, as principal: Principal, speaking conversation: any Dialect
+        _ peer: any VirtualPeer, session: String, as principal: Principal?, speaking conversation: any Dialect
     ) -> VirtualConnection {
         let id = ConnectionID(index: UInt32(connections.count), generation: 1)
         let connection = VirtualConnection(id: id, loop: self, world: world, peer: peer, conversation: conversation)
         connections.append(connection)
-        shard.open(id, session: "\(process.boot)-\(index)-\(session)", principal: principal, at: now, into: &effects)
+        shard.open(id, session: session, principal: principal, at: now, into: &effects)
         runEffects()
         connection.start()
         return connection
@@ -346,7 +346,7 @@ final class VirtualLoop {
         case .hold, .release: preconditionFailure("no limit of requests a second is simulated")
         case .record: break  // The real node publishes it like any message.
         case .ping, .measureOutput: break
-        case .close(let id, _, _): connection(id)?.end()
+        case .close(let id, let code, let reason): connection(id)?.end(code: code, reason: reason)
         }
     }
 }
