@@ -18,6 +18,14 @@ def _cpu_seconds(task):
     return int((task / "schedstat").read_text().split()[0]) / 1e9
 
 
+def loop_cpu_seconds(node, action):
+    """Calls `action`, and returns the CPU time that the node's event loops have used meanwhile."""
+    loops = loop_threads(node)
+    before = sum(map(_cpu_seconds, loops))
+    action()
+    return sum(map(_cpu_seconds, loops)) - before
+
+
 def _loop_of(wire, loops):
     """Finds the loop that serves a connection, by giving it work. The node must be idle."""
     before = {loop: _cpu_seconds(loop) for loop in loops}

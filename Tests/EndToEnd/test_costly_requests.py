@@ -12,6 +12,7 @@ import mqtt
 from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
 from live import Gone, Refused, connect
+from loop_probes import loop_cpu_seconds
 from tokens import token
 from wire import Wire, masked
 
@@ -187,6 +188,21 @@ def test_a_new_topic_costs_the_same_however_many_wildcards_do_not_match_it(one_l
     ask_all(wire, "subscribe", [{"topicName": f"rooms/{number}/+"} for number in range(10_000)])
     many = create("late")
     assert many < TOLERANCE * few
+
+
+@pytest.mark.parametrize("removed", [0, 1])
+def test_a_write_costs_a_loop_the_same_however_many_readers_its_row_has(guarded, topic, removed):
+    def update(key, count):
+        write = {"topicName": topic, "key": key, "message": {"n": 1}}
+        users = [f"user-{number:011}" for number in range(count)]
+        ask_all(wire, "publish", [{**write, "readers": {"users": names}} for names in (users, users[removed:])])
+        writes = [write] * 199 + [{**write, "ack": "stored"}]
+        return loop_cpu_seconds(guarded, lambda: ask_all(wire, "publish", writes * 10))
+
+    with contextlib.closing(Wire(guarded, token=guarded.token)) as wire:
+        ask_all(wire, "create-topic", [{"topicName": topic, "kind": "table"}])
+        few, many = update("few", 2), update("many", 256)
+    assert many < TOLERANCE / 2 * few
 
 
 def test_a_resume_costs_the_same_however_many_messages_follow_its_cursor(one_loop, wire):

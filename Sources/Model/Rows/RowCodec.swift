@@ -15,7 +15,10 @@ extension RowVersion {
         switch flags >> 1 {
         case 0: return RowVersion(revision: revision, readers: readers, former: .nobody)
         case 1:
-            return RowVersion(revision: revision, readers: readers, former: .some(try RowReaders.decode(from: &reader)))
+            var former = try RowReaders.decode(from: &reader)
+            // The two lists are usually equal, and can then share their memory.
+            if let readers, readers == former { former = readers }
+            return RowVersion(revision: revision, readers: readers, former: .some(former))
         case 2: return RowVersion(revision: revision, readers: readers, former: .everybody)
         default: throw .invalid("row flags")
         }

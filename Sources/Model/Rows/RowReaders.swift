@@ -2,9 +2,35 @@
 ///
 /// The names are in Unicode Normalization Form C, like the names in a token. So they can be compared byte by byte.
 /// Comparing them as strings would normalize them again for each subscriber, which is slow.
+///
+/// A tiny write can inherit a long list, and is checked under the sequencer's lock. So a list caches everything that
+/// such a write needs to know about it.
 package struct RowReaders: Equatable, Sendable {
-    package let users: [String]
-    package let groups: [String]
+    private struct Fields: Sendable {
+        var users: [String]
+        var groups: [String]
+        var byteCount = 0
+        /// The sum of the names' hashes. Each process has a secret seed, so a client cannot make two lists collide.
+        var hash = 0
+        /// The `hash` of the list that was last merged into this one.
+        var mergedHash = 0
+
+        /// Adds names to `byteCount` and `hash`.
+        mutating func account(for names: [String], areGroups: Bool) {
+            for var name in names {
+                var hasher = Hasher()
+                hasher.combine(areGroups)
+                name.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
+                hash &+= hasher.finalize()
+                byteCount += name.utf8.count
+            }
+        }
+    }
+
+    private var fields: Boxed<Fields>
+
+    package var users: [String] { fields.value.users }
+    package var groups: [String] { fields.value.groups }
 
     /// The maximum number of users and groups combined.
     package static let limit = 256
@@ -13,21 +39,22 @@ package struct RowReaders: Equatable, Sendable {
 
     /// Normalizes and sorts the names and removes duplicates, so that equal sets compare equal.
     package init(users: [String], groups: [String]) {
-        self.init(composedUsers: users.map(\.composed), composedGroups: groups.map(\.composed))
-    }
-
-    private init(composedUsers: [String], composedGroups: [String]) {
-        users = Self.ordered(composedUsers)
-        groups = Self.ordered(composedGroups)
+        let orderedUsers = Self.ordered(users.map(\.composed))
+        let orderedGroups = Self.ordered(groups.map(\.composed))
+        var value = Fields(users: orderedUsers, groups: orderedGroups)
+        value.account(for: orderedUsers, areGroups: false)
+        value.account(for: orderedGroups, areGroups: true)
+        fields = Boxed(value)
     }
 
     package static func == (left: RowReaders, right: RowReaders) -> Bool {
-        left.users.elementsEqual(right.users) { $0.hasSameBytes(as: $1) }
+        if left.fields.sharesStorage(with: right.fields) { return true }
+        return left.users.elementsEqual(right.users) { $0.hasSameBytes(as: $1) }
             && left.groups.elementsEqual(right.groups) { $0.hasSameBytes(as: $1) }
     }
 
     /// The total length of all names in bytes.
-    package var byteCount: Int { (users + groups).reduce(0) { $0 + $1.utf8.count } }
+    package var byteCount: Int { fields.value.byteCount }
 
     /// Whether the list is short enough to store.
     var isWithinLimits: Bool { users.count + groups.count <= Self.limit && byteCount <= Self.byteLimit }
@@ -56,20 +83,66 @@ package struct RowReaders: Equatable, Sendable {
         return other.users.allSatisfy(users.containsSorted) && other.groups.allSatisfy(groups.containsSorted)
     }
 
+    /// The users and groups of `other` that are not in this list. Takes constant time if `other` is equal to this list,
+    /// or was the last to be merged into it.
+    func missingNames(of other: RowReaders) -> (users: [String], groups: [String]) {
+        if isKnownToCover(other) { return ([], []) }
+        return (other.users.names(notIn: users), other.groups.names(notIn: groups))
+    }
+
+    private func isKnownToCover(_ other: RowReaders) -> Bool {
+        let hash = other.fields.value.hash
+        return hash == fields.value.hash || hash == fields.value.mergedHash
+    }
+
+    /// Returns this list with the names of `other` added.
     package func union(_ other: RowReaders) -> RowReaders {
-        RowReaders(composedUsers: users + other.users, composedGroups: groups + other.groups)
+        if isKnownToCover(other) { return self }
+        let added = missingNames(of: other)
+        var value = fields.value
+        for name in added.users { value.users.insertSorted(name) }
+        for name in added.groups { value.groups.insertSorted(name) }
+        value.account(for: added.users, areGroups: false)
+        value.account(for: added.groups, areGroups: true)
+        value.mergedHash = other.fields.value.hash
+        var all = self
+        all.fields = Boxed(value)
+        return all
     }
 }
 
+// These methods need lists that are sorted by bytes.
 extension [String] {
-    /// Whether the list has a name with the same bytes as `name`. The list must be sorted by bytes.
-    func containsSorted(_ name: String) -> Bool {
+    /// Whether the list has a name with the same bytes as `name`.
+    func containsSorted(_ name: String) -> Bool { has(name, at: sortedPosition(of: name)) }
+
+    fileprivate mutating func insertSorted(_ name: String) {
+        let position = sortedPosition(of: name)
+        insert(name, at: position)
+    }
+
+    fileprivate func names(notIn other: [String]) -> [String] {
+        var missing: [String] = []
+        var position = 0
+        for name in self {
+            // The lists are often nearly equal, so try the next position before searching.
+            if !other.has(name, at: position) { position = other.sortedPosition(of: name) }
+            if other.has(name, at: position) { position += 1 } else { missing.append(name) }
+        }
+        return missing
+    }
+
+    private func has(_ name: String, at position: Int) -> Bool {
+        position < count && self[position].hasSameBytes(as: name)
+    }
+
+    private func sortedPosition(of name: String) -> Int {
         var (low, high) = (0, count)
         while low < high {
             let middle = (low + high) / 2
             if self[middle].bytesPrecede(name) { low = middle + 1 } else { high = middle }
         }
-        return low < count && self[low].hasSameBytes(as: name)
+        return low
     }
 }
 

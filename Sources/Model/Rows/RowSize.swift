@@ -3,28 +3,16 @@ extension String {
     var memorySize: Int { utf8.count + Self.nameOverhead }
 
     /// The bytes that a name needs in addition to its text: the `String` itself and the header of its heap allocation.
-    private static let nameOverhead = 48
+    fileprivate static let nameOverhead = 48
 }
 
 extension [String] {
     /// The approximate memory that these names use, in bytes.
     var memorySize: Int { reduce(0) { $0 + $1.memorySize } }
-
-    /// How many bytes of memory this list's names use, not counting names that are also in `other`. Both lists must be
-    /// sorted by bytes.
-    fileprivate func sizeOfNames(notIn other: [String]) -> Int {
-        var size = 0
-        var index = 0
-        for name in self {
-            while index < other.count, other[index].bytesPrecede(name) { index += 1 }
-            if index < other.count, other[index].hasSameBytes(as: name) { index += 1 } else { size += name.memorySize }
-        }
-        return size
-    }
 }
 
 extension RowReaders {
-    var memorySize: Int { users.memorySize + groups.memorySize }
+    var memorySize: Int { byteCount + (users.count + groups.count) * String.nameOverhead }
 }
 
 extension RowVersion {
@@ -56,8 +44,8 @@ package enum RowSize {
         case .some(let earlier):
             size += earlier.memorySize
             if let readers {
-                size += readers.users.sizeOfNames(notIn: earlier.users)
-                size += readers.groups.sizeOfNames(notIn: earlier.groups)
+                let missing = earlier.missingNames(of: readers)
+                size += missing.users.memorySize + missing.groups.memorySize
             }
         }
         return 1 + size / bytesPerRow
