@@ -36,6 +36,22 @@ struct GraphQLTurnTests {
         #expect(bench.conversation.heldBytes == 0)
     }
 
+    @Test("hold at most 16 MiB of replies each")
+    func limitPages() {
+        let bench = GraphQLBench().initialised()
+        var fields = ""
+        for number in 1...30 { fields += #"h\#(number): history(topic: \"chat\", last: 1) { more } "# }
+        let large = message(String(repeating: "7", count: 1_000_000))
+        let page = TopicPage(messages: [large], cursor: Cursor([partition: 7]), more: false)
+        _ = bench.send(#"{"type":"subscribe","id":"1","payload":{"query":"{ \#(fields) }"}}"#)
+
+        for _ in 1...29 { _ = bench.answer(.history(name("chat"), page)) }
+        #expect(bench.conversation.heldBytes < 18_000_000)
+        let response: String = bench.answer(.history(name("chat"), page)).joined()
+        #expect(response.contains(#""h16":{"more":false},"h17":null"#))
+        #expect(response.contains("exceed 16 MiB"))
+    }
+
     private func kinds(of steps: [DialectStep]) -> [String] {
         steps.map { step in
             switch step {

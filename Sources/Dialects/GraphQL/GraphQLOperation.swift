@@ -16,6 +16,7 @@ struct GraphQLOperation {
     private var execution: GraphQLExecution
     private var pending: [GraphQLExecution.PendingCommand] = []
     private var waiting = 0
+    private var budget = ReplyBudget()
 
     /// Creates an operation. For a subscription, reads its single root field to find out what to subscribe to.
     init(id: String, number: UInt32, plan: GraphQLPlan) throws(GraphQLError) {
@@ -78,7 +79,8 @@ struct GraphQLOperation {
     /// Adds a reply. Returns whether it was the last outstanding reply.
     mutating func answer(_ index: Int, _ reply: Reply) -> Bool {
         guard pending.indices.contains(index) else { return false }
-        execution.addReply(pending[index].path, reply)
+        let admitted = budget.admit(reply)
+        execution.addReply(pending[index].path, admitted)
         waiting -= 1
         return waiting == 0
     }

@@ -6,11 +6,6 @@ import Model
 ///
 /// Only the event loop that runs the session may use this object.
 final class HTTPCall {
-    /// The maximum total size of the replies to one HTTP request, in bytes. The first reply with data is always
-    /// accepted, even if it exceeds this limit.
-    private static let byteLimit = 16 << 20
-    private static let tooLarge = Refusal.internal(
-        "the results of this request exceed \(byteLimit >> 20) MiB: request less data")
     /// The size in bytes that is assumed for a reply while its messages are still being read from the log.
     private static let pendingPageBytes = 64 << 10
     /// The reason for ending a call whose client has disconnected.
@@ -24,8 +19,8 @@ final class HTTPCall {
     /// One reply for each command, in the order of `commands`. An element is nil until its reply arrives.
     private var replies: [Reply?]
     private var missing: Int
-    /// The size of the stored replies, including those of earlier calls for the same HTTP request.
-    private var replyBytes: Int
+    /// Counts the stored replies, including those of earlier calls for the same HTTP request.
+    private var budget: ReplyBudget
     /// The number of unanswered commands that may change something.
     private var pendingWrites: Int
     private let isClientGone: (@Sendable () -> Bool)?
@@ -52,7 +47,7 @@ final class HTTPCall {
         expiry = principal.expiry
         replies = Array(repeating: nil, count: commands.count)
         missing = commands.count
-        replyBytes = earlierBytes
+        budget = ReplyBudget(usedBytes: earlierBytes)
         self.requestBytes = requestBytes
         pendingWrites = commands.filter { !$0.isLookup }.count
         self.isClientGone = isClientGone
@@ -69,7 +64,7 @@ final class HTTPCall {
 
     /// The approximate memory of the call's request, messages and replies, in bytes.
     var heldBytes: Int {
-        var bytes = requestBytes + replyBytes
+        var bytes = requestBytes + budget.usedBytes
         for (command, reply) in zip(commands, replies) {
             switch command {
             case .publish(let publish): bytes += publish.payload.count
@@ -96,13 +91,7 @@ final class HTTPCall {
             ? reply : .refused(.internal("the broker returned an unexpected reply"))
         each?(reply)
         guard reply.isLast else { return false }
-        let bytes = reply.resultBytes
-        if bytes > 0, replyBytes > 0, replyBytes + bytes > Self.byteLimit {
-            replies[index] = .refused(Self.tooLarge)
-        } else {
-            replies[index] = reply
-            replyBytes += bytes
-        }
+        replies[index] = budget.admit(reply)
         if !commands[index].isLookup { pendingWrites -= 1 }
         missing -= 1
         return missing == 0
@@ -113,7 +102,7 @@ final class HTTPCall {
     func abort(because reason: String, at now: WallTime) {
         guard answer != nil else { return }
         for index in replies.indices where (replies[index]?.resultBytes ?? 0) > 0 { replies[index] = nil }
-        replyBytes = 0
+        budget = ReplyBudget()
         end(because: reason, at: now)
     }
 
