@@ -243,6 +243,24 @@ struct RequestTests {
         #expect(bench.lines(client).map { $0.prefix(28) } == ["refused RATE_LIMIT_EXCEEDED:"])
     }
 
+    @Test("count the responders that have declined as memory of the requester")
+    func declinedMemory() {
+        let bench = bench()
+        for number in 0...50 { bench.tellPresence([address("far\(number)").set]) }
+        let client = bench.open(1)
+        bench.send(ask(), from: client)
+        let before: Int = bench.shard.memory(of: client, branches: [])?.bytes ?? 0
+        for _ in 0..<50 {
+            guard case .request(let request)? = bench.peerMessages.last?.peerMessage else {
+                Issue.record("no responder was asked")
+                return
+            }
+            bench.run { $0.route(.unanswered(request.id, .busy, from: request.session), at: bench.now, into: &$1) }
+        }
+        let after: Int = bench.shard.memory(of: client, branches: [])?.bytes ?? 0
+        #expect(after - before > 2_000)
+    }
+
     @Test("end with the responder's own words where it fails, also after replies")
     func responderFails() {
         let bench = bench()

@@ -56,11 +56,11 @@ package struct RequestRouter {
 
     package var announcedCount: Int { counts.total }
 
-    /// The size of the payloads of a connection's pending requests, in bytes.
+    /// The approximate memory of a connection's pending requests, in bytes.
     func byteCount(of connection: ConnectionID) -> Int {
         guard let client = clients[connection] else { return 0 }
         var bytes = 0
-        for number in client.asked { bytes += requests[number]?.payload.count ?? 0 }
+        for number in client.asked { bytes += requests[number]?.byteCount ?? 0 }
         return bytes
     }
 
@@ -573,4 +573,10 @@ private struct PendingRequest {
     var lastPause: Duration?
     var replies = 0
     var replyBytes = 0
+
+    /// The approximate memory of an element of `tried`: the session's name, and its share of the set's table.
+    private static let triedSessionBytes = 96
+
+    /// The approximate memory of the request's variable-size data, in bytes.
+    var byteCount: Int { payload.count + tried.count * Self.triedSessionBytes }
 }
