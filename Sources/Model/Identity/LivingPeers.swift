@@ -7,8 +7,10 @@ package struct LivingPeers: Equatable, Sendable {
     package let unreachable: [NodeID]
     /// Nodes that currently cannot write to their disks. No peer messages are sent to them.
     package let unwritable: [NodeID]
-    /// Nodes that gossip does not report as alive, but that still exchange frames with this node. A flood of packets at
-    /// a node's gossip port can have this effect.
+    /// Nodes that are not in `runs`, but were recently in contact with this node and may be serving clients:
+    ///
+    /// - Nodes that have just started, and have not reported their epoch yet.
+    /// - Nodes that gossip does not report as alive, for example because of a flood of packets at a gossip port.
     package let stillHeard: [NodeID]
     /// Says which past node processes have had all their records replicated.
     package let ended: EndedRuns
