@@ -5,6 +5,9 @@ import Model
 ///
 /// This is a class, so that a method can change both the consumer and the shard that stores it. With a struct, that
 /// would violate Swift's exclusive access rule. Only ``Consumers`` keeps a lasting reference to a consumer.
+///
+/// Every MQTT connection has a consumer. An instance takes exactly 256 bytes, and the allocator's next size is 320. Put
+/// small new properties after `connection`, where there is padding.
 package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
@@ -35,11 +38,11 @@ package final class Consumer {
     /// Whether the consumer's connection is being closed for lack of memory. The consumer then ignores new messages, so
     /// its cursors must not move past them.
     var isOutOfMemory = false
-    /// How many times in a row the client has changed its rights while too many announcements were waiting.
-    var backloggedRightsChanges: UInt8 = 0
     /// The client's connection; nil for a *dispatcher*. A dispatcher is an internal consumer that reads messages for a
     /// ``ConsumerGroup`` and assigns them to the group's members.
     let connection: ConnectionID?
+    /// How many times in a row the client has changed its rights while too many announcements were waiting.
+    var backloggedRightsChanges: UInt8 = 0
     private var boxedWindow: Boxed<DeliveryWindow>
     var timeoutBarrier = TimeoutBarrier()
     /// Nil unless the consumer is durable.

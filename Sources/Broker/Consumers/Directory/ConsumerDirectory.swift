@@ -58,11 +58,23 @@ package struct ConsumerDirectory {
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
-        let address: ConsumerAddress
+        private let id: ConsumerID
+        private let loop: Int32
         let isAdmin: Bool
         /// The consumer's latest record. If the consumer has neither an expiry time nor a will, nothing needs to
         /// outlive its connection. Its record then has the status `ended` even while the client is connected.
         var record: ConsumerRecord
+
+        init(address: ConsumerAddress, isAdmin: Bool, record: ConsumerRecord) {
+            id = address.id
+            loop = Int32(clamping: address.loop)
+            self.isAdmin = isAdmin
+            self.record = record
+        }
+
+        /// A holder is on the node that wrote its record. The origin is stored only once, because every MQTT connection
+        /// has a holder.
+        var address: ConsumerAddress { ConsumerAddress(origin: record.version.writer, loop: Int(loop), id: id) }
     }
 
     /// - Parameter hasMemory: returns whether the node can spare this many bytes.
