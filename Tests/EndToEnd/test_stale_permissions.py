@@ -145,3 +145,32 @@ def test_another_user_cannot_open_a_private_topic_on_a_node_that_is_cut_off(flag
         cluster.await_equal_vectors()
         for node in cluster:
             assert node.call("GET", "/api/v1/topics/room/messages", token=BOB)[0] == 403
+
+
+def test_a_table_that_requires_readers_gets_no_public_row_by_accident(tmp_path, connect_client):
+    rules = 'topics:\n  "#": {durability: disk}\n  "private/#": {require-readers: true}\n'
+    table, only_ann = "private/rows", {"users": ["ann"]}
+    with Cluster(2, *auth_flags(tmp_path, rules), token=token("root", roles=["admin"])) as cluster:
+        first, stale = cluster
+        ann = connect_client(first, ANN)
+        for name in (table, "ordinary"):
+            ann.create(name, kind="table")
+        ann.publish(table, "harmless", key="once public", readers=None, ack="stored")
+        cluster.await_equal_vectors()
+        stale.stop()
+        for key in ("new", "once public"):
+            ann.publish(table, "secret", key=key, readers=only_ann, ack="stored")
+        first.stop()
+        ann = connect_client(stale.start(), ANN)
+        for key in ("new", "once public"):
+            with pytest.raises(Refused, match='INVALID_MESSAGE.*requires "readers"'):
+                ann.publish(table, "secret", key=key, ack="stored")
+        ann.publish("ordinary", "harmless", key="new", ack="stored")
+        first.start()
+        cluster.await_members(2)
+        cluster.await_equal_vectors()
+        for key in ("new", "once public"):
+            ann.publish(table, "secret", key=key, ack="stored")
+        ann.publish(table, "harmless", key="public", readers=None, ack="stored")
+        seen = str(connect_client(stale, BOB).history(table))
+        assert "harmless" in seen and "secret" not in seen

@@ -103,6 +103,11 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
+    /// Whether any rule for this table sets ``TopicRule/requiresReaders``.
+    func requiresReaders(in table: TopicName) -> Bool {
+        topicRules.contains { $0.requiresReaders && $0.filter.matches(table) }
+    }
+
     /// Returns the reservation that covers the topic name; nil if there is none, or if `principal` is an admin.
     func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
         guard !reservations.isEmpty, !isAdmin(principal) else { return nil }

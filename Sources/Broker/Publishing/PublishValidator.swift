@@ -88,6 +88,7 @@ package final class PublishValidator {
             readers: publish.readers, rights: context.access.rowRights(on: definition, for: principal),
             writer: context.access.isAdmin(principal) ? nil : principal, owner: definition.owner)
         if publish.scheduledAt != nil { draft.scheduleOwner = principal.user }
+        if case .kept = publish.readers { draft.mustBePrivate = context.access.requiresReaders(in: definition.name) }
         return (message, draft)
     }
 }

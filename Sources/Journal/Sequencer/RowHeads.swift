@@ -64,6 +64,7 @@ struct RowHeads: Sendable {
         case .failure(.unknown): return .failure(.rowUnknown)
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
+        if wish.mustBePrivate, !isEnd, version.readers == nil { return .failure(.tableRequiresReaders) }
         guard isEnd || hasRoom(for: version, key: key, after: known, draft) else { return .failure(noRoom) }
         if !isEnd, let known {
             switch wish.readers {

@@ -275,8 +275,8 @@ package struct NodeConfiguration: Sendable {
         _ text: String, _ settings: [String: String], _ source: String
     ) throws(ConfigurationError) -> TopicRule {
         let known = [
-            "create-on-use", "durability", "owner", "permission", "retention.bytes", "retention.messages",
-            "retention.seconds",
+            "create-on-use", "durability", "owner", "permission", "require-readers", "retention.bytes",
+            "retention.messages", "retention.seconds",
         ]
         let section = try SectionReader(settings, at: "\(SettingKey.topics).\(text)", in: source, keys: known)
         func limit(_ key: String) throws(ConfigurationError) -> UInt64? {
@@ -288,6 +288,7 @@ package struct NodeConfiguration: Sendable {
         }
         var rule = TopicRule(filter)
         rule.isCreatedOnUse = try section.flag("create-on-use") ?? false
+        rule.requiresReaders = try section.flag("require-readers") ?? false
         rule.durability =
             try section.value("durability", expected: "disk or memory") {
                 ["disk": TopicDefinition.Durability.disk, "memory": .memory][$0]
