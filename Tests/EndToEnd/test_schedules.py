@@ -14,6 +14,8 @@ from schedule_log import write_removed_schedules
 from test_command_line import output_of, roost
 from tokens import auth_flags, login_flags, token
 
+OWNER_ONLY = 127 << 7
+
 
 class Dashboard:
     """A client that subscribes to the executions of schedules, as in SQLatte's documentation."""
@@ -390,7 +392,7 @@ def test_roost_schedule_uses_the_permissions_of_its_token(guarded):
 
 
 @pytest.mark.parametrize("creator", ["ann", "mal"])
-def test_a_schedule_follows_a_reused_topic_name_only_if_its_owner_reuses_it(tmp_path, creator):
+def test_a_schedule_follows_a_reused_topic_name_only_if_its_owner_reuses_it_privately(tmp_path, creator):
     with Cluster(1, *auth_flags(tmp_path, ""), token=token("root", roles=["admin"])) as cluster:
         node, secret = cluster[0], token("ann", roles=["user"])
         with live(node, secret) as ann, live(node, token(creator, roles=["user"])) as successor:
@@ -399,7 +401,7 @@ def test_a_schedule_follows_a_reused_topic_name_only_if_its_owner_reuses_it(tmp_
             assert node.call("POST", "/api/v1/schedules", schedule, secret)[0] == 201
             eventually("the first run is reported", lambda: node.call("GET", "/api/v1/topics/$schedules")[0] == 200)
             ann.ask("destroy-topic", topicName="mine")
-            successor.create("mine")
+            successor.create("mine", **({"permission": OWNER_ONLY} if creator == "ann" else {}))
             runs = len(ann.history("$schedules"))
             eventually("a whole run has followed", lambda: len(ann.history("$schedules")) >= runs + 2)
             last = ann.history("$schedules")[-1]["data"]
@@ -475,3 +477,21 @@ def test_a_schedule_with_misplaced_readers_is_refused(guarded):
     write, readers = {"topic": "rows", "key": "k", "message": 1}, {"users": ["ann"]}
     for wrong in [{"publish": write, "readers": readers}, {"publish": {**write, "reader": readers}}]:
         assert guarded.call("POST", "/api/v1/schedules", {"name": "s", "cron": "@yearly", **wrong})[0] == 400
+
+
+def test_the_schedule_of_a_deleted_private_topic_reaches_no_other_readers(tmp_path):
+    flags = auth_flags(tmp_path, 'topics:\n  "mine": {create-on-use: true, owner: ann}\n')
+    secret = token("ann", ["user"])
+    with Cluster(1, *flags, token=token("root", ["admin"])) as (node,):
+        with live(node, secret) as ann, live(node, token("eve", ["user"])) as eve:
+            ann.create("mine", permission=OWNER_ONLY)
+            schedule = {"name": "s", "interval": 1_000, "publish": {"topic": "mine", "message": "SECRET"}}
+            made = node.call("POST", "/api/v1/schedules", schedule, secret)[1]["data"]
+            ann.ask("destroy-topic", topicName="mine")
+            assert next_run(node).get("code") == "TOPIC_NOT_FOUND"
+            assert node.call("GET", "/api/v1/topics/mine")[0] == 404
+            eve.publish("mine", "creates a public topic that Ann owns")
+            assert next_run(node).get("code") == "TOPIC_NOT_FOUND"
+            assert "SECRET" not in json.dumps(eve.history("mine"))
+            assert node.call("PUT", f"/api/v1/schedules/{made['id']}", schedule, secret)[0] == 200
+            eventually("the replacement publishes", lambda: "SECRET" in json.dumps(eve.history("mine")))

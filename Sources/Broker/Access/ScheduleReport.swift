@@ -37,13 +37,12 @@ package enum ScheduleReport {
     ///
     /// The generation is 0 in these cases:
     /// - The name is invalid, or the topic does not exist.
-    /// - The topic was recreated after the schedule was set up, and now belongs to someone other than the schedule's
-    ///   creator.
+    /// - The topic was recreated after the schedule was set up, and is not private to the schedule's creator.
     package static func generations(of names: [TopicName?], for schedule: Schedule, in registry: Registry) -> [UInt32] {
         let created = registry.creationTime(of: schedule)
         return names.map { name in
             guard let name, let topic = registry.topic(name),
-                !topic.isTakenOver(after: created, from: schedule.creator.user)
+                !topic.isUnsafeSuccessor(after: created, for: schedule.creator.user)
             else { return 0 }
             return topic.generation
         }

@@ -51,9 +51,9 @@ final class CommandGate {
     /// would have to block the loop and process all pending records before it could use the topic.
     private func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         if let message = command.message {
-            guard context.topics.index(of: message.topic) == nil, validator.checkFormat(of: message) == nil else {
-                return true
-            }
+            guard context.topics.index(of: message.topic) == nil, message.mayCreateTopic,
+                validator.checkFormat(of: message) == nil
+            else { return true }
             return topicHandler.createOnFirstUse(
                 message.topic, toDo: .write, message.createsTopic, grant: nil, sessionIndex, &turn)
         }

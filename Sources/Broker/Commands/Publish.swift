@@ -134,10 +134,14 @@ extension Command {
         }
 
         /// The creation time of the schedule that publishes this message; nil if the message is not from a schedule.
-        /// The message is refused if, after that time, the topic was deleted and created again with a different owner.
+        /// If the topic was deleted and created again after that time, it must be private to the schedule's owner.
         package var scheduledAt: HybridTime? {
             get { fields.value.scheduledAt }
             set { fields.value.scheduledAt = newValue }
         }
+
+        /// Whether the message may create its topic on first use. A scheduled message may not: it could be meant for a
+        /// private topic that has been deleted, or that this node has not received yet.
+        var mayCreateTopic: Bool { scheduledAt == nil }
     }
 }

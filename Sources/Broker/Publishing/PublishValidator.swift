@@ -23,6 +23,11 @@ package final class PublishValidator {
         let topic: TopicIndex
         if let known {
             topic = known
+        } else if !publish.mayCreateTopic {
+            guard let found = context.find(publish.topic, &turn) else {
+                return authorizer.refusalOfMissing(publish.topic, .write, for: context.sessions[sessionIndex].principal)
+            }
+            topic = found
         } else {
             do throws(Refusal) {
                 topic = try topicHandler.findOrCreate(
@@ -36,7 +41,7 @@ package final class PublishValidator {
             return refusal
         }
         if let time = publish.scheduledAt,
-            definition.isTakenOver(after: time, from: context.sessions[sessionIndex].principal.user)
+            definition.isUnsafeSuccessor(after: time, for: context.sessions[sessionIndex].principal.user)
         {
             return .topicUnknown(publish.topic)
         }

@@ -115,13 +115,13 @@ package final class TopicDefinition: Equatable, Sendable {
     /// Whether the topic has the generation that a writer expects. Always true if `expected` is nil.
     package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
 
-    /// Whether another user has taken the topic's name from `user`. True if all of these hold:
+    /// Whether this topic could expose a message that `user` prepared at `time` for an earlier topic of the same name.
     ///
-    /// - This topic replaces a deleted topic of the same name.
-    /// - It was created after `time`.
-    /// - Its owner is not `user`.
-    package func isTakenOver(after time: HybridTime, from user: String) -> Bool {
-        generation > 1 && created > time && owner != user
+    /// Nodes do not remember who could read a deleted topic. So its successor is safe only if nobody but `user` can
+    /// read it or change its permissions.
+    package func isUnsafeSuccessor(after time: HybridTime, for user: String) -> Bool {
+        guard generation > 1, created > time else { return false }
+        return owner != user || !permission.guest.union(permission.group).isDisjoint(with: [.read, .delete])
     }
 
     /// Whether this topic is the dead-letter topic of `source`.
