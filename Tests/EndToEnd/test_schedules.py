@@ -5,6 +5,7 @@ import re
 import signal
 import time
 from contextlib import ExitStack
+from urllib.parse import quote
 
 import pytest
 
@@ -495,3 +496,33 @@ def test_the_schedule_of_a_deleted_private_topic_reaches_no_other_readers(tmp_pa
             assert "SECRET" not in json.dumps(eve.history("mine"))
             assert node.call("PUT", f"/api/v1/schedules/{made['id']}", schedule, secret)[0] == 200
             eventually("the replacement publishes", lambda: "SECRET" in json.dumps(eve.history("mine")))
+
+
+@pytest.mark.parametrize("action", ["publish", "query"])
+def test_the_content_of_a_schedule_is_hidden_from_tokens_that_may_not_read_it(guarded, topic, action):
+    def ann(roles=("user",), groups=("staff",), **claims):
+        return token("ann", roles, groups=list(groups), **claims)
+
+    def shown_to(secret):
+        answers = [guarded.call("GET", each, token=secret)[1] for each in ("/api/v1/schedules", path)]
+        return {"SECRET" in json.dumps(answer) for answer in answers}
+
+    make(guarded, topic)
+    content = {
+        "publish": {"topic": topic, "message": "SECRET", "key": "SECRET", "event": "SECRET"},
+        "query": {"sql": f"SELECT 'SECRET', ? FROM \"{topic}\"", "params": ["SECRET"]},
+    }
+    schedule = {"name": "s", "interval": 3_600_000, action: content[action]}
+    path = "/api/v1/schedules/" + guarded.call("POST", "/api/v1/schedules", schedule, ann())[1]["data"]["id"]
+    try:
+        for secret in (guarded.token, ann(), ann(topics={"read": [topic], "write": [topic]})):
+            assert shown_to(secret) == {True}
+        operator = token("operator", ["admin"], topics={"manage": ["$schedules"]})
+        for secret in (ann(topics={"write": [topic]}), ann(roles=[]), ann(roles=["reader"]), ann(groups=[]), operator):
+            assert shown_to(secret) == {False}
+        if action == "publish":
+            assert guarded.call("PUT", f"/api/v1/topics/{quote(topic, safe='')}", {"permission": OWNER_ONLY})[0] == 200
+            eventually("the mask hides the message", lambda: shown_to(ann()) == {False})
+            assert guarded.call("GET", path, token=ann())[1]["data"]["publish"] == {"topic": topic}
+    finally:
+        assert guarded.call("DELETE", path)[0] == 200

@@ -19,7 +19,9 @@ export function schedules(root, { node, signal }) {
     ]);
     refill(list, all.length ? table("Schedules", COLUMNS, all.map((each) => [
       each.name, whenOf(each), doesOf(each), time(each.next), resultOf(results.get(each.id)), each.owner || "–",
-      row(taskButton("Edit", () => edit(node, refresh, each), { class: "quiet small", of: each.name }),
+      row(
+        hasContent(each) &&
+          taskButton("Edit", () => edit(node, refresh, each), { class: "quiet small", of: each.name }),
         taskButton("Remove", () => remove(each), { class: "quiet small", of: each.name })),
     ])) : element("p", {}, "There are no schedules."));
   };
@@ -39,9 +41,12 @@ export function schedules(root, { node, signal }) {
 const whenOf = ({ cron, interval }) =>
   cron ? [element("code", {}, cron), element("small", {}, " UTC")] : `every ${duration(interval / 1_000)}`;
 
+/** The node omits the SQL or the message if the token may not read it. */
+const hasContent = ({ query, publish }) => (query ? query.sql : publish.message) !== undefined;
+
 const doesOf = ({ query, publish }) => query
-  ? ["runs ", element("code", {}, query.sql)]
-  : [`publishes to ${publish.topic} `, element("code", {}, JSON.stringify(publish.message))];
+  ? ["runs ", query.sql ? element("code", {}, query.sql) : "a query"]
+  : [`publishes to ${publish.topic} `, "message" in publish && element("code", {}, JSON.stringify(publish.message))];
 
 function resultOf(result) {
   if (!result) return "–";

@@ -58,6 +58,12 @@ extension Shard {
         context.access.refusal(of: action, on: name, nil, for: principal)
     }
 
+    /// Whether the principal may read a topic. If the topic exists, its own permissions count too.
+    package func isReadable(_ name: TopicName, by principal: Principal) -> Bool {
+        let definition = context.topics[name].map { context.topics.readDefinition(of: $0) }
+        return context.access.refusal(of: .read, on: name, definition, for: principal) == nil
+    }
+
     /// How many connections of this loop receive a topic's messages.
     package func subscriberCount(of name: TopicName) -> Int {
         consumers.subscriberCount(of: name, among: context.topics)

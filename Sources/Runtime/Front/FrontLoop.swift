@@ -147,6 +147,8 @@ package final class FrontLoop {
         shard.refusal(of: action, on: name, to: principal)
     }
 
+    func isReadable(_ name: TopicName, by principal: Principal) -> Bool { shard.isReadable(name, by: principal) }
+
     func refusalOfMonitoring(to principal: Principal) -> Refusal? { shard.refusalOfMonitoring(to: principal) }
 
     func summary(of connection: ConnectionID, branches: [ConnectionID]) -> SessionSummary? {

@@ -273,6 +273,11 @@ package final class FrontPort: MailboxReader {
         await ask { $0.refusal(of: action, on: name, to: principal) } ?? .draining
     }
 
+    /// Whether the principal may read a topic. If the topic exists, its own permissions count too.
+    func isReadable(_ name: TopicName, by principal: Principal) async -> Bool {
+        await ask { $0.isReadable(name, by: principal) } ?? false
+    }
+
     /// Cancels the loop's timers, closes its connections, and then releases its state.
     package func stop() async {
         let closed = await ask { $0.stop() } ?? []

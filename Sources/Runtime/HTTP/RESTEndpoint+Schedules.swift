@@ -8,12 +8,19 @@ import Model
 /// see and remove their own schedules; admins can see and remove all schedules.
 extension RESTEndpoint {
     func listSchedules(_ request: Request, _ context: RoostContext) async throws -> Response {
-        let visible = try await visibleSchedules(request, context)
+        let principal = try principal(request).get()
+        var visible: [(Schedule, Bool)] = []
+        for schedule in try await visibleSchedules(request, context) {
+            let showsContent = await isContentReadable(of: schedule, by: principal, context)
+            visible.append((schedule, showsContent))
+        }
         return .success { writer in
             writer.beginObject()
             writer.key("schedules")
             writer.beginArray()
-            for schedule in visible { writer.schedule(schedule, at: settings.clock().wall) }
+            for (schedule, showsContent) in visible {
+                writer.schedule(schedule, showsContent: showsContent, at: settings.clock().wall)
+            }
             writer.endArray()
             writer.endObject()
         }
@@ -21,7 +28,9 @@ extension RESTEndpoint {
 
     func schedule(_ request: Request, _ context: RoostContext) async throws -> Response {
         let found = try await visibleSchedule(request, context)
-        return .success { $0.schedule(found, at: settings.clock().wall) }
+        let principal = try principal(request).get()
+        let showsContent = await isContentReadable(of: found, by: principal, context)
+        return .success { $0.schedule(found, showsContent: showsContent, at: settings.clock().wall) }
     }
 
     func createSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
@@ -35,7 +44,7 @@ extension RESTEndpoint {
             if let refusal = await refusalToRun(schedule, as: principal, context) { throw refusal }
             return try await services.addSchedule(schedule).get()
         }
-        return .success(.created) { $0.schedule(created, at: settings.clock().wall) }
+        return .success(.created) { $0.schedule(created, showsContent: true, at: settings.clock().wall) }
     }
 
     /// Replaces a schedule. The old schedule is removed, and the replacement gets a new id, because ids are never
@@ -57,7 +66,7 @@ extension RESTEndpoint {
             if let refusal = await refusalToRun(schedule, as: creator, context) { throw refusal }
             return try await services.replaceSchedule(found.id, by: schedule).get()
         }
-        return .success { $0.schedule(created, at: settings.clock().wall) }
+        return .success { $0.schedule(created, showsContent: true, at: settings.clock().wall) }
     }
 
     private static var newScheduleID: String {
@@ -101,6 +110,25 @@ extension RESTEndpoint {
                 }
             }
             return nil
+        }
+    }
+
+    /// Whether the principal may see the message or the SQL of a visible schedule. Being its owner is not enough,
+    /// because a user can give a token with fewer rights to a less trusted device.
+    private func isContentReadable(
+        of schedule: Schedule, by principal: Principal, _ context: RoostContext
+    ) async -> Bool {
+        let isAdmin = principal.roles.contains(AccessPolicy.admin)
+        if isAdmin, principal.narrowing == nil { return true }
+        // A group may be what gives access to a private row, or gave access to a topic that is now deleted.
+        guard isAdmin || Set(principal.groups).isSuperset(of: schedule.creator.groups) else { return false }
+        switch schedule.action {
+        case .publish(let topic, _, _, _):
+            return await front(of: context).isReadable(topic, by: principal)
+        case .query:
+            // Compare roles to avoid parsing the SQL. `visibleSchedules` has checked the `topics` claim of non-admins.
+            guard isAdmin else { return Set(principal.roles).isSuperset(of: schedule.creator.roles) }
+            return await refusal(of: schedule, to: principal, context) == nil
         }
     }
 

@@ -91,7 +91,9 @@ enum ScheduleReading {
 
 extension JSONWriter {
     /// Writes a schedule and the time of its next run.
-    mutating func schedule(_ schedule: Schedule, at now: WallTime) {
+    ///
+    /// - Parameter showsContent: if false, the action is empty except for the topic that it publishes to.
+    mutating func schedule(_ schedule: Schedule, showsContent: Bool, at now: WallTime) {
         beginObject()
         strings([("id", schedule.id), ("name", schedule.name)])
         switch schedule.timing {
@@ -101,6 +103,15 @@ extension JSONWriter {
             integer(duration.milliseconds)
         }
         switch schedule.action {
+        case .query where !showsContent:
+            key("query")
+            beginObject()
+            endObject()
+        case .publish(let topic, _, _, _) where !showsContent:
+            key("publish")
+            beginObject()
+            strings([("topic", topic.text)])
+            endObject()
         case .query(let sql, let parameters):
             key("query")
             beginObject()

@@ -21,8 +21,8 @@ struct ScheduleCommand: AsyncParsableCommand {
             var rows = [["ID", "NAME", "WHEN", "WHAT", "OWNER", "NEXT"]]
             for schedule in answer["schedules"]?.elements() ?? [] {
                 let when = schedule["cron"]?.string ?? "every \(schedule["interval"]?.integer ?? 0) ms"
-                let what =
-                    schedule["query"]?["sql"]?.string ?? "publish to \(schedule["publish"]?["topic"]?.string ?? "")"
+                let topic = schedule["publish"]?["topic"]?.string
+                let what: String = topic.map { "publish to \($0)" } ?? schedule["query"]?["sql"]?.string ?? "a query"
                 func text(_ name: String) -> String { schedule[name]?.string ?? "" }
                 rows.append([text("id"), text("name"), when, what, text("owner"), text("next")])
             }
