@@ -46,21 +46,25 @@ extension GroupTests {
     }
 
     @Test("never leave dead letters to a user who lost the race to create their topic", arguments: [true, false])
-    func deadLettersOfLosingCreator(replaces: Bool) {
+    func deadLettersOfLosingCreator(isCreatedAgain: Bool) {
         let bench = bench()
         bench.create("work", mask: .ownerOnly)
         bench.ledger.replaceTopic(topic("$dead/work"), owner: "bob")
         bench.deliver()
-        var empty = Command.CreateTopic(name: topic("work"))
-        empty.replacesTopic = true
-        let command: Command = replaces ? .createTopic(empty) : .destroyTopic(topic("work"))
-        bench.send(command, from: bench.open(1))
-        let transitions: [TopicTransition] = bench.ledger.records.compactMap { $0.transition }
-        let deleted: [String] = transitions.filter { $0.after == nil }.map { $0.name.text }
-        #expect(deleted == ["$dead/work", "work"])
+        _ = join(bench, 0, acknowledges: true)
+        leaveDeadLetter(bench, "secret")
+        let (bob, root) = (bench.open(1, Self.bob), bench.open(2, Principal(user: "root", roles: ["admin"])))
+        _ = bench.lines(bob)
+        bench.send(.request(Command.Ask(topic: topic("$dead/work"), payload: [0x31])), from: bob)
+        #expect(bench.lines(bob) == ["refused PERMISSION_DENIED: no permission to write on topic \"$dead/work\""])
+        // The node that deletes the topic has not heard of its dead letters.
+        _ = bench.ledger.destroyTopic(topic("work"))
+        bench.deliver()
+        if isCreatedAgain { bench.create("work") }
+        #expect(letters(bench, bob).isEmpty && letters(bench, root).count == 1)
     }
 
-    @Test("leave dead letters to their owner where a topic was destroyed without them, and begin anew after them")
+    @Test("hide dead letters where a topic was destroyed without them, and begin anew after them")
     func deadLettersRemain() {
         let bench = benchWithDeadLetter()
         // This is how the previous version deletes a topic.
@@ -69,7 +73,7 @@ extension GroupTests {
         let (alice, bob) = (bench.open(1), bench.open(2, Self.bob))
         bench.send(.createTopic(Command.CreateTopic(name: topic("work"), permission: .ownerOnly)), from: bob)
         _ = bench.lines(bob)
-        #expect(letters(bench, bob).isEmpty && letters(bench, alice).count == 1)
+        #expect(letters(bench, bob).isEmpty && letters(bench, alice).isEmpty)
         #expect(bench.lines(bob) == ["refused PERMISSION_DENIED: no permission to read on topic \"$dead/work\""])
         _ = join(bench, 3, acknowledges: true, Self.bob)
         leaveDeadLetter(bench, "other")
@@ -89,7 +93,7 @@ extension GroupTests {
         // The record that deletes the dead letters has not arrived yet.
         _ = bench.ledger.destroyTopic(topic("work"))
         bench.deliver()
-        #expect(letters(bench, bob).isEmpty && letters(bench, alice).count == 1)
+        #expect(letters(bench, bob).isEmpty && letters(bench, alice).isEmpty)
     }
 
     @Test("write no dead letter to the next topic of that name if another loop creates it first")

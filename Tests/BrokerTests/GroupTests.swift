@@ -409,6 +409,7 @@ struct GroupTests {
     @Test("have dead letters that whoever may read the topic may read")
     func deadLetterAccess() {
         let bench = bench()
+        bench.create("work")
         bench.create("$dead/work")
         bench.create("$other")
         let client = bench.open(0)

@@ -43,10 +43,15 @@ final class RequestHandler {
                 name == .translations ? .topicUnknown(name) : authorizer.refusalOfMissing(name, .write, for: principal))
         }
         let definition = context.topics[topic].definition
-        if let refusal = context.access.requestRefusal(on: name, definition, for: principal) {
+        if let refusal = requestRefusal(on: name, definition, for: principal) {
             return .failure(refusal)
         }
         return .success(TopicPermissions(of: definition))
+    }
+
+    private func requestRefusal(on name: TopicName, _ own: TopicDefinition, for principal: Principal) -> Refusal? {
+        let definition = name.isSystem ? context.topics.readDefinition(for: own) : own
+        return context.access.requestRefusal(on: name, definition, for: principal)
     }
 
     /// Retries a request after its backoff delay. Checks the requester's permissions again first.
@@ -64,8 +69,7 @@ final class RequestHandler {
         guard id.origin == context.ledger.origin, let (connection, name) = requests.requester(of: id.number),
             let sessionIndex = context.sessions.index(of: connection),
             let definition = context.topics[name]?.definition,
-            let refusal = context.access.requestRefusal(
-                on: name, definition, for: context.sessions[sessionIndex].principal)
+            let refusal = requestRefusal(on: name, definition, for: context.sessions[sessionIndex].principal)
         else { return }
         requests.revoke(id.number, refusal, &context.sessions, &turn)
     }

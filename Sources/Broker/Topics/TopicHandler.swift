@@ -144,7 +144,6 @@ package final class TopicHandler {
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text)
         guard let topic = authorizer.authorize(action, name, reference, sessionIndex, &turn) else { return }
-        deleteDeadLettersOfOtherOwner(of: context.topics[topic].definition)
         let result = context.ledger.destroyTopic(name, authorizedBy: context.topics[topic].definition)
         if case .success = result { deleteDerivedData(of: name) }
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicDestroyed($0.name) }
@@ -162,22 +161,9 @@ package final class TopicHandler {
             let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
-        deleteDeadLettersOfOtherOwner(of: context.topics[topic].definition)
         let result = context.ledger.replaceTopic(context.topics[topic].definition)
         if case .success = result { deleteDerivedData(of: name) }
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
-    }
-
-    /// Deletes a topic's dead-letter topic if it has another owner. Call this before deleting the topic itself.
-    ///
-    /// If two users create a topic at the same time, the loser can remain the owner of the dead-letter topic. She could
-    /// read the winner's dead letters as soon as their source is gone (``Topics/readDefinition(of:)``).
-    private func deleteDeadLettersOfOtherOwner(of source: TopicDefinition) {
-        guard let name = source.name.deadLetters, let letters = context.ledger.definition(of: name),
-            letters.owner != source.owner, let current = context.ledger.definition(of: source.name),
-            current.hasSamePermissions(as: source)
-        else { return }
-        _ = context.ledger.destroyTopic(name, authorizedBy: letters)
     }
 
     /// Deletes the dead letters and the retained message of a deleted topic.

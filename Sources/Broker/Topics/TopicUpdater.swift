@@ -40,9 +40,7 @@ final class TopicUpdater {
         let topic = context.topics.insert(definition, heads: heads)
         groups.topicCreated(definition.name)
         consumerHandler.updateConsumers(of: topic, isNew: true, &turn)
-        if let name = definition.name.deadLetters, let letters = context.topics.index(of: name) {
-            checkReaders(of: letters, &turn)
-        }
+        updateDeadLetterReaders(of: definition.name, &turn)
         joinFollowersOfWildcards(topic, isNew: true, &turn)
         subscriptionLifecycle.joinWaiting(topic, &turn)
         // Clients can join a topic's presence before the topic exists. Some have left since, and those without read
@@ -75,10 +73,16 @@ final class TopicUpdater {
                 || before.groups != definition.groups || before.kind != definition.kind
         else { return }
         checkReaders(of: topic, &turn)
-        if let name = definition.name.deadLetters, let letters = context.topics.index(of: name) {
-            checkReaders(of: letters, &turn)
-        }
+        updateDeadLetterReaders(of: definition.name, &turn)
         joinFollowersOfWildcards(topic, isNew: false, &turn)
+    }
+
+    /// Applies a topic's permissions to its dead-letter topic, which can reach this node before the topic does.
+    private func updateDeadLetterReaders(of source: TopicName, _ turn: inout Turn) {
+        guard let name = source.deadLetters, let letters = context.topics.index(of: name) else { return }
+        consumerHandler.updateConsumers(of: letters, isNew: false, &turn)
+        checkReaders(of: letters, &turn)
+        joinFollowersOfWildcards(letters, isNew: false, &turn)
     }
 
     /// Checks which sessions may still read a topic. For those that may not, stops the topic's deliveries and queries.

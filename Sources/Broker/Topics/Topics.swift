@@ -212,14 +212,15 @@ package struct Topics {
     /// Returns the topic definition that decides who may read a topic. Normally, this is the topic's own definition.
     ///
     /// A dead-letter topic holds the failed messages of another topic, its source. It uses the source's current
-    /// definition, so that permission changes apply to both topics. If the source was deleted or recreated, only the
-    /// owner of the dead-letter topic may read the failed messages.
+    /// definition, so that permission changes apply to both topics. If the source was deleted or recreated, only admins
+    /// may read the failed messages. The dead-letter topic's own owner and mask never count: they may come from a user
+    /// who lost the race to create the source.
     func readDefinition(of state: TopicState) -> TopicDefinition { readDefinition(for: state.definition) }
 
     /// Like ``readDefinition(of:)``, for the topic whose definition is `own`.
     func readDefinition(for own: TopicDefinition) -> TopicDefinition {
         guard let name = own.name.deadLetterSource else { return own }
         if let source = self[name]?.definition, own.keepsDeadLetters(of: source) { return source }
-        return TopicDefinition(own, permission: .ownerOnly)
+        return TopicDefinition(own, permission: .adminsOnly)
     }
 }

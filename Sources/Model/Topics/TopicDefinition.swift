@@ -209,4 +209,7 @@ package struct PermissionMask: Equatable, Sendable {
 
     /// Only the owner has rights.
     package static let ownerOnly = PermissionMask(guest: [], owner: .all, group: [])
+
+    /// Nobody has rights. Admins need none.
+    package static let adminsOnly = PermissionMask(guest: [], owner: [], group: [])
 }
