@@ -193,6 +193,35 @@ def test_a_retried_dead_letter_does_not_carry_the_name_of_the_admin(guarded, top
         assert [message["user"] for message in eve.history(topic)] == ["eve", "$retry"]
 
 
+def leave_foreign_dead_letter(root, topic):
+    """Writes a dead letter like one that is left over from another stream of this name. Returns the path to retry."""
+    root.create(f"$dead/{topic}")
+    root.publish(f"$dead/{topic}", {"topic": topic, "data": "failed"}, key="a", ack="stored")
+    return "/api/v1/dead-letters/" + urllib.parse.quote(topic, safe="")
+
+
+def test_a_retried_dead_letter_cannot_write_a_row(guarded, topic):
+    """Other nodes would take the writer for an admin, and let the row win against a private one unnoticed."""
+    with live(guarded, guarded.token) as root:
+        root.create(topic, kind="table")
+        path = leave_foreign_dead_letter(root, topic)
+        for user in (token("eve", ["user"]), guarded.token):
+            code, answer = guarded.call("POST", path, None, user)
+            assert code == 400 and "has replaced the stream" in str(answer)
+        assert root.history(topic) == []
+
+
+def test_a_retried_dead_letter_does_not_reach_the_next_topic_of_that_name(guarded, topic):
+    with live(guarded, guarded.token) as root, live(guarded, token("eve", ["user"])) as eve:
+        root.create(topic)
+        root.ask("destroy-topic", topicName=topic)
+        path = leave_foreign_dead_letter(root, topic)
+        eve.create(topic)
+        code, answer = guarded.call("POST", path)
+        assert code == 400 and "has replaced the stream" in str(answer)
+        assert eve.history(topic) == []
+
+
 def test_protocols_that_cannot_set_readers_refuse_a_private_row(guarded, topic):
     row = {"topic": topic, "key": "k", "message": "secret", "readers": {"users": ["root"]}}
     with live(guarded, guarded.token) as root:

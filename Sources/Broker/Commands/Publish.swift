@@ -21,6 +21,7 @@ extension Command {
             var createsTopic: TopicDefaults?
             var readers = RowDraft.Readers.kept
             var unknownAttribute: String?
+            var deadLetterGeneration: UInt32?
             var isFromDatabase = false
             var publisher: String?
             var scheduledAt: HybridTime?
@@ -131,6 +132,13 @@ extension Command {
         package var publisher: String? {
             get { fields.value.publisher }
             set { fields.value.publisher = newValue }
+        }
+
+        /// If the message is a retried dead letter, the generation of its dead-letter topic. Only the stream in which
+        /// the message failed accepts it.
+        package var deadLetterGeneration: UInt32? {
+            get { fields.value.deadLetterGeneration }
+            set { fields.value.deadLetterGeneration = newValue }
         }
 
         /// The creation time of the schedule that publishes this message; nil if the message is not from a schedule.

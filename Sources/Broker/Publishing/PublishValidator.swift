@@ -45,6 +45,13 @@ package final class PublishValidator {
         {
             return .topicUnknown(publish.topic)
         }
+        // A table has dead letters only if it was merged with a stream. A retry hides who wrote the message, so it
+        // could take over a private row unnoticed (see `DisplacedReaders`).
+        if let letters = publish.deadLetterGeneration,
+            definition.kind != .stream || !definition.isSource(ofDeadLetterGeneration: letters)
+        {
+            return .invalidMessage("topic \"\(publish.topic)\" has replaced the stream in which this message failed")
+        }
         if publish.isFromDatabase, definition.kind == .stream {
             return .invalidMessage(
                 "topic \"\(publish.topic)\" is a stream: \"source\": \"database\" works only with tables")

@@ -129,7 +129,12 @@ package final class TopicDefinition: Equatable, Sendable {
     /// The name alone is not enough. If the source was deleted and created again, the dead-letter topic may be left
     /// over from the old source. The generation number reveals this (see ``DeadLetterGeneration``).
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
-        name == source.name.deadLetters && DeadLetterGeneration.source(of: generation) >= source.generation
+        name == source.name.deadLetters && source.isSource(ofDeadLetterGeneration: generation)
+    }
+
+    /// Whether that generation of the dead-letter topic belongs to this topic, and not to an earlier one of this name.
+    package func isSource(ofDeadLetterGeneration letters: UInt32) -> Bool {
+        DeadLetterGeneration.source(of: letters) >= generation
     }
 }
 

@@ -106,6 +106,7 @@ extension RESTEndpoint {
         try publish.setContent(data, encoding: view["encoding"], headers: view["headers"])
         publish.key = message.key
         publish.publisher = retryPublisher
+        publish.deadLetterGeneration = message.generation
         publish.acknowledgement = .stored
         if deduplicates {
             publish.messageID = "again/\(MessageIdentifier.text(letter.record.origin, letter.record.time))"
