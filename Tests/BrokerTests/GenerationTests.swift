@@ -64,6 +64,21 @@ extension GroupTests {
         #expect(letters(bench, bob).isEmpty && letters(bench, root).count == 1)
     }
 
+    @Test("do not let the loser of a race to create their topic choose the retention of dead letters")
+    func deadLetterRetentionOfLosingCreator() {
+        let bench = bench()
+        let (short, bob) = (Retention(messages: 1), bench.open(2, Self.bob))
+        bench.send(.createTopic(Command.CreateTopic(name: topic("work"), retention: short)), from: bob)
+        bench.runUntilIdle()
+        _ = join(bench, 0, acknowledges: true)
+        leaveDeadLetter(bench, "first")
+        #expect(bench.ledger.registry.topic(topic("$dead/work"))?.settings.retention == short)
+        bench.ledger.createEarlier(topic("work"), durability: .disk)
+        bench.deliver()
+        leaveDeadLetter(bench, "second")
+        #expect(bench.ledger.registry.topic(topic("$dead/work"))?.settings.retention == Retention.unlimited)
+    }
+
     @Test("hide dead letters where a topic was destroyed without them, and begin anew after them")
     func deadLettersRemain() {
         let bench = benchWithDeadLetter()

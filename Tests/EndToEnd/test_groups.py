@@ -160,7 +160,7 @@ def test_dead_letters_have_the_current_permission_of_their_topic(tmp_path, conne
         assert cluster[1].call("PUT", path, {"permission": 127 << 7})[0] == 200
         ended = reader.other()
         assert (ended["type"], ended["topic"], ended["code"]) == ("unsubscribed", letters, "PERMISSION_DENIED")
-        assert owner.ask("get-topic-permission", topicName=letters)["permission"] == permission
+        assert owner.ask("get-topic-permission", topicName=letters)["permission"] == 0
         owner.publish(topic, 2)
         eventually("the second message is a dead letter", lambda: numbers(near) == [1, 2])
         assert numbers(reader) == "PERMISSION_DENIED"

@@ -58,17 +58,14 @@ final class DeadLetterWriter {
         let letters = context.find(name, &turn).flatMap { context.topics[ifKnown: $0]?.definition }
         guard !context.isOutdated(name), let definition = context.topics[topic]?.definition else { return nil }
         if let letters {
-            if letters.keepsDeadLetters(of: definition) { return letters }
+            if letters.keepsDeadLetters(of: definition) { return try adopt(letters, for: definition) }
             // This dead-letter topic belongs to an earlier topic with the same name. Older versions of Roost left the
             // dead-letter topic behind when they deleted a topic.
             _ = context.ledger.destroyTopic(name, authorizedBy: letters)
         }
-        // The dead-letter topic gets the retention of the original topic, unless a rule in the configuration sets
-        // another retention for it.
-        let retention = context.access.rule(for: name)?.retention ?? definition.settings.retention
         let creation = TopicCreation(
             name: name, kind: .stream, durability: .disk, owner: definition.owner, groups: definition.groups,
-            settings: TopicSettings(retention: retention, permission: definition.settings.permission),
+            settings: TopicSettings(retention: retention(of: name, source: definition), permission: .adminsOnly),
             source: definition)
         switch context.ledger.createTopic(creation) {
         case .success(let write): return write.definition
@@ -77,9 +74,26 @@ final class DeadLetterWriter {
             guard let letters = context.topics[name]?.definition, letters.keepsDeadLetters(of: definition) else {
                 return nil
             }
-            return letters
+            return try adopt(letters, for: definition)
         case .failure(let refusal): throw refusal
         }
+    }
+
+    /// A dead-letter topic gets the retention of its source, unless a rule in the configuration sets another.
+    private func retention(of name: TopicName, source: TopicDefinition) -> Retention {
+        context.access.rule(for: name)?.retention ?? source.settings.retention
+    }
+
+    /// Corrects the retention of a dead-letter topic that was made for a topic that has lost a merge against `source`.
+    private func adopt(_ letters: TopicDefinition, for source: TopicDefinition) throws(Refusal) -> TopicDefinition {
+        // Another mask means that an admin may have chosen the settings.
+        guard letters.owner != source.owner, letters.settings.permission == .adminsOnly else { return letters }
+        let wanted = retention(of: letters.name, source: source)
+        guard letters.settings.retention != wanted else { return letters }
+        let result = context.ledger.changeTopic(
+            letters.name, retention: wanted, permission: nil, authorizedBy: letters, isByOwnerOrAdmin: true)
+        if case .failure(let refusal) = result { throw refusal }
+        return letters
     }
 
     private static func letter(_ key: GroupKey, _ work: GroupDispatcher.Work, _ message: Message) -> [UInt8] {
