@@ -119,7 +119,8 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
         create = json.dumps({"id": 1, "method": "create-topic", "attributes": {"topicName": "%s"}})
         with contextlib.closing(Wire(node)) as wire:
             for batch in range(400):
-                wire.write_all(create % name for name in [batch, *(f"{batch}-{number:0240}" for number in range(200))])
+                stem = f"0/{batch}" if batch < 45 else batch
+                wire.write_all(create % name for name in [batch, *(f"{stem}-{number:0240}" for number in range(200))])
         small, large = "/api/v1/topics/0/messages", "/api/v1/topics/1/messages"
         for path, size in ((small, 100), (large, 30_000)):
             assert node.call("POST", path, {"message": "x" * size})[0] < 300
@@ -143,4 +144,10 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
             for _ in range(30):
                 wire.say("list-topic", id="list", limit=1_000)
                 wire.answer("list")
+        # This list keeps 9,000 topics while it searches the other names. No handler estimates that memory, so only
+        # the loop's measurement can close the connection before the handler refuses the reply.
+        is_closed = pytest.raises((AssertionError, ConnectionError), match="0x88|closed|Errno")
+        with is_closed, contextlib.closing(Wire(node)) as wire:
+            wire.say("list-topic", id="list", filter="0/+", limit=10_000)
+            wire.answer("list")
         assert despite_eviction(node, lambda: node.call("DELETE", "/api/v1/topics/1"))[0] < 300
