@@ -10,10 +10,13 @@ struct MemoryShortageTests {
         var spareBytes = Int.max
         /// Whether each step of work takes more memory than the node can spare.
         var areStepsTooLarge = false
+        /// Whether the receivers of a fan-out may take more memory.
+        var hasAllowance = true
 
         func beginStep() -> Int { 0 }
         func endStep(_ mark: Int) -> Bool { !areStepsTooLarge }
         func endSharedStep(_ mark: Int) {}
+        func allowsGrowth() -> Bool { hasAllowance }
     }
 
     private let memory = Memory()
@@ -51,6 +54,42 @@ struct MemoryShortageTests {
         #expect(bench.shard.subscriptionCount == 2)
         bench.close(client)
         #expect(bench.shard.subscriptionCount == 0)
+    }
+
+    @Test("evicts even a small subscriber of a new topic once the loop has grown too much")
+    func limitsNewFeeds() {
+        memory.hasAllowance = false
+        bench.create("t/0")
+        #expect(bench.closes == ["evicted"])
+        #expect(bench.lists.count == 1)
+    }
+
+    @Test("lets a consumer wait once the loop has grown too much, and loses no message")
+    func postponesConsumers() {
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        let reader = bench.open(1)
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1_000)
+        let wanted = ConsumerSubscription(.init(filter("old")), guarantee: .atLeastOnce)
+        let commands: [ConsumerCommand] = [.open(options), .subscribe([wanted])]
+        for command in commands {
+            bench.send(.consumer(command), from: reader)
+            bench.runUntilIdle()
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+            bench.runUntilIdle()
+        }
+        _ = bench.lines(reader)
+
+        memory.hasAllowance = false
+        for payload in ["7", "8", "9"] { bench.publish("old", payload) }
+        bench.deliver()
+        bench.wait(.seconds(1))
+        #expect(bench.lines(reader) == ["#1 7"])
+
+        memory.hasAllowance = true
+        bench.wait(.seconds(1))
+        bench.runUntilIdle()
+        #expect(bench.lines(reader) == ["#2 8", "#3 9"])
+        #expect(bench.closes.isEmpty)
     }
 
     @Test("evicts nobody for the memory that deleting a topic takes")

@@ -10,7 +10,7 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import DISCONNECTED, evicted, frame, narrow_connection, raw
+from crowd import DISCONNECTED, evicted, frame, narrow_connection, raise_own_limit, raw
 from test_floods import dial
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -161,6 +161,29 @@ def test_a_fan_out_stops_making_copies_in_a_critical_shortage(monkeypatch, tmp_p
     with crowded_node(tmp_path, subscriber, count) as (node, _), contextlib.closing(Wire(node)) as wire:
         wire.say("publish", id="large", topicName="large", message="x" * size)
         assert eventually("the fan-out has ended", encodings) < count // sharers
+
+
+def test_one_message_cannot_double_the_windows_of_all_consumers(monkeypatch):
+    """The table of a window is full at 192 deliveries. The full tables take most of the node's memory."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    raise_own_limit()
+    limit = 128 * MEBIBYTE
+    with Cluster(1, "--limits-memory-bytes", str(limit)) as cluster, contextlib.ExitStack() as stack:
+        node = cluster[0]
+        node.call("POST", "/api/v1/topics", {"name": "jobs"})
+        publisher, *wires = [stack.enter_context(contextlib.closing(Wire(node))) for _ in range(1_400)]
+        for number, wire in enumerate(wires):
+            wire.say("open-consumer", id="open", consumer=f"c{number}", expiry=0, window=1_000, ackTimeout=600_000)
+            wire.answer("open")
+            wire.say("consume", id="consume", topicName="jobs")
+            wire.answer("consume")
+        for _ in range(192):
+            publisher.say("publish", id="job", topicName="jobs", message=1)
+            publisher.answer("job")
+        before = evicted(node)
+        publisher.say("publish", id="job", topicName="jobs", message=1)
+        eventually("the node has closed connections", lambda: evicted(node) > before)
+        assert memory(node, "VmHWM") - memory(node, "RssFile") < limit * 4 // 3
 
 
 @needs_openssl

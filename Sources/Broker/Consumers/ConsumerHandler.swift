@@ -207,7 +207,10 @@ final class ConsumerHandler {
                 turn.countUpdates(1)
                 consumerLifecycle.holdInterest(in: match.id.filter, for: consumer, &turn)
             }
-            if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) { consumer.reader.catchUp(in: name) }
+            if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) {
+                guard consumerSender.admitMessage(in: name, to: consumer, &turn) else { continue }
+                consumer.reader.catchUp(in: name)
+            }
             if !isNew { consumer.resumePostponed() }
             consumerSender.serve(consumer, &turn)
         }

@@ -73,6 +73,10 @@ final class ConsumerLoader {
             return true
         }
         if postponeBacklog(topic, of: consumer, &turn) { return true }
+        guard context.allowsGrowth() else {
+            consumer.retry(after: context.settings.groups.retryDelay, &turn)
+            return false
+        }
         // The consumer may have moved here from another node. It may have read messages there that have not reached
         // this node yet. Wait for those messages, because this node needs them to recognize duplicates.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],

@@ -27,6 +27,9 @@ final class ConsumerSender {
         self.loader = loader
     }
 
+    /// A consumer's positions may always grow by this many bytes, so that it can fall behind instead of being closed.
+    private static let tinyTableBytes = 1_024
+
     /// The minimum time between two searches for overdue deliveries.
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
@@ -299,7 +302,9 @@ final class ConsumerSender {
             }
             if consumer.reader.hasRead(message.offset, of: partition, in: name) { continue }
             guard admitMessage(in: name, to: consumer, &turn) else { continue }
-            let isPostponed = !postponed.isEmpty && postponed.contains(consumer.id)
+            // Falling behind takes as much memory as the first delivery in a window.
+            let lacksMemory = !context.allowsGrowth() && consumer.window.byteCount > 0
+            let isPostponed = lacksMemory || (!postponed.isEmpty && postponed.contains(consumer.id))
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
             } else if isReadable, !isPostponed, consumer.window.room > 0, !consumer.mustPause(turn) {
@@ -325,12 +330,11 @@ final class ConsumerSender {
     /// Returns whether the node has memory for a consumer's position in a topic. If not, evicts the connection.
     ///
     /// Consumers with the same wildcard fill their tables at the same time, so thousands of tables can double at once.
-    private func admitMessage(in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) -> Bool {
+    func admitMessage(in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.isOutOfMemory else { return false }
         let bytes = consumer.reader.bytesToGrow(for: topic)
-        guard bytes > ConsumerLimits.smallBytes, let connection = consumer.connection, !context.hasMemory(bytes) else {
-            return true
-        }
+        guard bytes > Self.tinyTableBytes, let connection = consumer.connection else { return true }
+        if context.allowsGrowth(), bytes <= ConsumerLimits.smallBytes || context.hasMemory(bytes) { return true }
         consumer.isOutOfMemory = true
         context.evict(connection, &turn)
         return false

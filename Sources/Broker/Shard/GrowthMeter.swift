@@ -11,9 +11,18 @@ package protocol GrowthMeter: AnyObject {
 
     /// Ends a step for which no single connection is responsible, such as delivering a message to all subscribers.
     func endSharedStep(_ mark: Int)
+
+    /// Returns whether the next receiver of a fan-out may take more memory. If not, the caller must serve the receiver
+    /// later, or close its connection.
+    ///
+    /// One input can make thousands of receivers grow, each by too little for ``endStep(_:)``. This limits the sum.
+    func allowsGrowth() -> Bool
 }
 
 extension ShardContext {
+    /// See ``GrowthMeter/allowsGrowth()``.
+    func allowsGrowth() -> Bool { growthMeter?.allowsGrowth() ?? true }
+
     /// See ``GrowthMeter/beginStep()``.
     func beginStep() -> Int { growthMeter?.beginStep() ?? 0 }
 

@@ -145,8 +145,9 @@ extension Shard {
         var hasEvicted = false
         for deadline in turn.removeDue() {
             let client = owner(of: deadline)
-            // An evicted connection frees its memory only after this call, so the other connections must wait.
-            if hasEvicted, client != nil {
+            // An evicted connection frees its memory only after this call, so the other connections must wait. They
+            // also wait if their timers together take too much memory.
+            if client != nil, hasEvicted || !context.allowsGrowth() {
                 turn.schedule(deadline, at: now.monotonic + TopicWork.pause)
                 continue
             }

@@ -2,7 +2,7 @@ import Model
 
 /// Activates and ends subscriptions. Also creates and removes their feeds, presence entries and group memberships.
 final class SubscriptionLifecycle {
-    /// A session's table of feeds may always grow to this many bytes, even if the node is short of memory.
+    /// A session's table of feeds may grow to this many bytes in a shortage, unless too many tables grow at once.
     private static let smallTableBytes = 4_096
 
     private let context: ShardContext
@@ -193,16 +193,17 @@ final class SubscriptionLifecycle {
         feeds.follow(sessionIndex, topic, from: heads, wildcards: filters, &turn)
     }
 
-    /// Returns whether the node has the memory to deliver a topic that matches a session's wildcard. If not, closes the
-    /// connection, because the client would otherwise silently miss the topic.
+    /// Returns whether the node has the memory to deliver one more topic to a session. If not, closes the connection,
+    /// because the client would otherwise silently miss the topic.
     ///
     /// One more topic can need a lot of memory. Each session has a table of the topics that it receives (`feeds`).
     /// Sessions with the same wildcard fill their tables at the same time, so thousands of tables can double at once.
     func admitFeed(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
         let tableBytes = context.sessions[sessionIndex].feeds.bytesToGrow
-        guard tableBytes > Self.smallTableBytes, context.sessions[sessionIndex].feeds[topic] == nil,
-            !context.hasMemory(tableBytes)
-        else { return true }
+        let allowsGrowth = context.allowsGrowth()
+        if allowsGrowth, tableBytes <= Self.smallTableBytes { return true }
+        guard context.sessions[sessionIndex].feeds[topic] == nil else { return true }
+        if allowsGrowth, context.hasMemory(tableBytes) { return true }
         context.evict(context.sessions[sessionIndex].connection, &turn)
         return false
     }
@@ -280,7 +281,7 @@ final class SubscriptionLifecycle {
             }
             let generation = context.topics[topic].definition.generation
             presence.moveMember(context.sessions[sessionIndex].participant, of: name, to: generation, &turn)
-            if context.sessions[sessionIndex].feeds[topic] == nil {
+            if context.sessions[sessionIndex].feeds[topic] == nil, admitFeed(sessionIndex, topic, &turn) {
                 catchUp.followFromBeginning(sessionIndex, topic, &turn)
             }
         }

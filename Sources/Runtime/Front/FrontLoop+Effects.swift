@@ -87,6 +87,7 @@ extension FrontLoop {
     /// Encodes and writes a notice, even if the client is congested.
     func write(_ notice: Notice, to connection: ConnectionID) {
         guard let owner = sessions.owner(of: connection), let receiver = owner.client else { return }
+        guard admitDelivery(to: receiver) else { return }
         let mark = heapMeter.beginStep()
         defer { checkMemory(afterDeliveringTo: receiver, since: mark) }
         switch owner {

@@ -122,7 +122,8 @@ package final class FrontLoop {
             BufferGuard(limit: limit) { ProcessHeap.activeBytes().addingWithSaturation(SocketMemory.lastTotal) }
         }
         heapMeter = HeapMeter(
-            counters: ProcessHeap.threadCounters(), canSpare: { [port] in port.confined?.canSpare($0) ?? true })
+            counters: ProcessHeap.threadCounters(), canSpare: { [port] in port.confined?.canSpare($0) ?? true },
+            timeIfCritical: { [port] in port.confined?.timeIfCritical() })
         peerMessages = LoopPeerMessages(queueBytes: settings.queueBytes)
         queries = LoopQueries(queueBytes: settings.queueBytes)
         waitingInputs = WaitingInputs(byteLimit: settings.queueBytes)

@@ -1,3 +1,4 @@
+import Model
 import Runtime
 import Testing
 
@@ -6,6 +7,7 @@ struct HeapMeterTests {
     /// A heap that has no memory to spare. Its counters are about to wrap around.
     private final class Heap {
         private let counters = UnsafeMutablePointer<UInt64>.allocate(capacity: 2)
+        var timeIfCritical: MonotonicTime?
 
         init() { counters.initialize(repeating: UInt64.max - 10, count: 2) }
 
@@ -13,7 +15,9 @@ struct HeapMeterTests {
 
         func makeMeter() -> HeapMeter {
             let first = UnsafePointer<UInt64>(counters)
-            return HeapMeter(counters: (allocated: first, freed: first + 1), canSpare: { _ in false })
+            return HeapMeter(
+                counters: (allocated: first, freed: first + 1), canSpare: { _ in false },
+                timeIfCritical: { self.timeIfCritical })
         }
 
         func grow(by bytes: Int) { counters[bytes < 0 ? 1 : 0] &+= UInt64(bytes.magnitude) }
@@ -53,6 +57,20 @@ struct HeapMeterTests {
             answers.append(meter.isMeasurementDue())
         }
         #expect(answers == [false, true, false, false, true])
+    }
+
+    @Test("limits the rate of growth only in a critical shortage", arguments: [false, true])
+    func allowance(isCritical: Bool) {
+        let meter = heap.makeMeter()
+        var answers: [Bool] = []
+        for seconds: Int in [1, 1, 1, 1, 1, 2] {
+            let now: MonotonicTime = MonotonicTime.zero + Duration.seconds(seconds)
+            if isCritical { heap.timeIfCritical = now }
+            heap.grow(by: 600_000)
+            answers.append(meter.allowsGrowth())
+        }
+        let expected: [Bool] = [true, true, true, !isCritical, !isCritical, true]
+        #expect(answers == expected)
     }
 
     @Test("sees no growth if the allocator has no counters")

@@ -106,7 +106,7 @@ final class SharingHandler {
     ) {
         guard let message = record.message, let topic = context.find(message.topic, &turn),
             let consumer = consumers[id], let sessionIndex = context.session(of: consumer),
-            let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued,
+            let subscription = consumer.subscriptions[group], consumer.window.acceptsEnqueued, context.allowsGrowth(),
             authorizer.consumeRefusal(sessionIndex, topic) == nil,
             // Refuse the message if it belongs to a recreated topic that this loop has not learned about yet. The
             // `consumeRefusal` call above has then checked the permissions of the old, deleted topic.

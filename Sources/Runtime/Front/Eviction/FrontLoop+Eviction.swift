@@ -140,6 +140,21 @@ extension FrontLoop {
         }
     }
 
+    /// Returns the current time if the node is critically short of memory; nil otherwise. See ``HeapMeter``.
+    func timeIfCritical() -> MonotonicTime? { hasMemory(for: 0) ? nil : settings.clock().monotonic }
+
+    /// Returns whether the node has the memory to deliver a message or notice to a client. If not, evicts the client.
+    ///
+    /// A delivery can double the state of the client's protocol, such as the positions of an event stream. A client
+    /// with little state is always served, because ``checkMemory(afterDeliveringTo:since:)`` limits its output.
+    func admitDelivery(to client: ClientConnection) -> Bool {
+        if heapMeter.allowsGrowth() { return true }
+        guard client.stage == .open, let connection = client.connection else { return false }
+        if client.dialect.heldBytes < Self.idleBytes { return true }
+        evictSoon(connection)
+        return false
+    }
+
     /// Checks what the delivery of one message or notice has really allocated. In a critical shortage, the client's own
     /// output must not wait for the end of the fan-out: the socket accepts it now, or the connection is closed.
     ///
@@ -151,9 +166,6 @@ extension FrontLoop {
         guard mustAvoidCopies(), client.stage == .open, let connection = client.connection else { return }
         if client.isOutputHeld || client.backlog?.isWriting == false {
             if keptBytes >= Self.smallDeliveryBytes { evictSoon(connection) }
-        } else if client is StreamConnection, HeapMeter.isCostly(growth: keptBytes, state: client.dialect.heldBytes) {
-            // Sending does not free a stream's positions, and one message can double them in all streams.
-            evictSoon(connection)
         } else if client.outbound.unsharedBytes >= Outbound.shortWrite {
             client.sendQueue()
         }

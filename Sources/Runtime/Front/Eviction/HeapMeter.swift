@@ -1,4 +1,5 @@
 import Broker
+import Model
 
 /// Tracks how much one event loop really allocates, so that its memory checks need not rely on estimates. Only that
 /// loop may use the meter.
@@ -9,25 +10,37 @@ package final class HeapMeter: GrowthMeter {
     /// The addresses of two counters: the bytes that a thread has ever allocated, and those that it has ever freed.
     package typealias Counters = (allocated: UnsafePointer<UInt64>, freed: UnsafePointer<UInt64>)
 
-    private static let costlyGrowthBytes = 4_096
-    private static let largeStateBytes = 16_384
+    /// In a critical shortage, the loop gets one *allowance* of this many bytes in each `allowanceInterval`. That is
+    /// slow enough for the ``MemoryGuard`` to keep up.
+    private static let allowanceBytes = BufferGuard.measuringInterval
+    private static let allowanceInterval: Duration = .milliseconds(250)
 
     private let counters: Counters?
     private let canSpare: (Int) -> Bool
+    private let timeIfCritical: () -> MonotonicTime?
+    private var nextAllowance = MonotonicTime.zero
     // Swift's exclusivity checks are off, because every read from a socket uses these properties. Accesses never
     // overlap.
     /// The total growth of all steps that have ended, in bytes.
     @exclusivity(unchecked) private var countedBytes = 0
     /// The lowest known ``balance`` since ``isMeasurementDue()`` last returned true.
     @exclusivity(unchecked) private var lowestBalance = 0
+    /// The lowest known ``balance`` since the current allowance began.
+    @exclusivity(unchecked) private var allowanceStart = 0
 
     /// - Parameters:
     ///   - counters: if nil, the meter never sees any growth.
     ///   - canSpare: returns whether a connection may keep the bytes that one step took. Small steps do not call it.
-    package init(counters: Counters?, canSpare: @escaping (Int) -> Bool) {
+    ///   - timeIfCritical: returns the current time if the node is critically short of memory; nil otherwise. Called
+    ///     only when an allowance is used up.
+    package init(
+        counters: Counters?, canSpare: @escaping (Int) -> Bool, timeIfCritical: @escaping () -> MonotonicTime? = { nil }
+    ) {
         self.counters = counters
         self.canSpare = canSpare
+        self.timeIfCritical = timeIfCritical
         lowestBalance = balance
+        allowanceStart = lowestBalance
     }
 
     /// Allocated minus freed bytes. Only the difference between two values has a meaning.
@@ -45,11 +58,21 @@ package final class HeapMeter: GrowthMeter {
         return isDue
     }
 
-    /// Whether a delivery that kept `growth` bytes may have enlarged a stream's `state` (in bytes) by too much for a
-    /// critical shortage. If the state is small, the growth is mostly output. Small growth does not evaluate `state`.
-    package static func isCostly(growth: Int, state: @autoclosure () -> Int) -> Bool {
-        guard growth >= costlyGrowthBytes else { return false }
-        return state() >= largeStateBytes
+    package func allowsGrowth() -> Bool {
+        let current = balance
+        let growth = current &- allowanceStart
+        if growth < 0 { allowanceStart = current }
+        return growth < Self.allowanceBytes || renewAllowance()
+    }
+
+    @inline(never)
+    private func renewAllowance() -> Bool {
+        if let now = timeIfCritical() {
+            guard now >= nextAllowance else { return false }
+            nextAllowance = now + Self.allowanceInterval
+        }
+        allowanceStart = balance
+        return true
     }
 
     package func beginStep() -> Int { balance &- countedBytes }

@@ -37,7 +37,7 @@ extension FrontLoop {
     /// Adds a message to the output queue of one subscriber. The bytes in `event` are the same for all subscribers, so
     /// this method adds what differs: the subscription ID, or the cursor of an event stream.
     private func write(_ event: inout SharedEvent, to owner: SessionOwner) {
-        guard let receiver = owner.client else { return }
+        guard let receiver = owner.client, admitDelivery(to: receiver) else { return }
         let mark = heapMeter.beginStep()
         defer { checkMemory(afterDeliveringTo: receiver, since: mark) }
         var (bytes, isShared) = (event.bytes, true)
