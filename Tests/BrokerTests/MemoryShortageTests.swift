@@ -84,6 +84,7 @@ struct MemoryShortageTests {
         bench.deliver()
         bench.wait(.seconds(1))
         #expect(bench.lines(reader) == ["#1 7"])
+        #expect(!bench.hasWorkLeft)
 
         memory.hasAllowance = true
         bench.wait(.seconds(1))

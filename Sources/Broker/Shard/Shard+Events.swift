@@ -138,6 +138,10 @@ extension Shard {
         if !change.recovered.isEmpty { consumerHandler.wakeDispatchers(&turn) }
     }
 
+    /// How long a connection's timer waits if the loop may not grow. Thousands of timers can wait throughout a
+    /// shortage, so a short pause would keep the loop busy with rescheduling them.
+    private static var growthPause: Duration { .milliseconds(50) }
+
     /// Handles all deadlines that are due at `now`.
     package func advance(to now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -148,7 +152,8 @@ extension Shard {
             // An evicted connection frees its memory only after this call, so the other connections must wait. They
             // also wait if their timers together take too much memory.
             if client != nil, hasEvicted || !context.allowsGrowth() {
-                turn.schedule(deadline, at: now.monotonic + TopicWork.pause)
+                let pause: Duration = hasEvicted ? TopicWork.pause : Self.growthPause
+                turn.schedule(deadline, at: now.monotonic + pause)
                 continue
             }
             let mark = context.beginStep()
