@@ -118,7 +118,7 @@ final class RequestHandler {
 
     // MARK: Calls that are passed on to `RequestRouter`
 
-    /// The size of the payloads of a connection's pending requests, in bytes.
+    /// The approximate memory of a connection's pending requests, in bytes.
     func byteCount(of connection: ConnectionID) -> Int { requests.byteCount(of: connection) }
 
     /// Handles a report that a responder will not answer a request, or will not finish its answer.
