@@ -526,3 +526,22 @@ def test_the_content_of_a_schedule_is_hidden_from_tokens_that_may_not_read_it(gu
             assert guarded.call("GET", path, token=ann())[1]["data"]["publish"] == {"topic": topic}
     finally:
         assert guarded.call("DELETE", path)[0] == 200
+
+
+def test_creating_or_replacing_a_schedule_is_the_first_use_of_its_topic(tmp_path):
+    def beat(topic):
+        return {"name": "s", "interval": 1_000, "publish": {"topic": topic, "message": 1}}
+
+    flags = auth_flags(tmp_path, 'topics:\n  "beats": {create-on-use: true, durability: memory}\n')
+    ann, writer = token("ann", ["user"]), token("ann", ["user"], topics={"write": ["beats"]})
+    with Cluster(1, *flags, token=token("root", ["admin"])) as (node,):
+        made = node.call("POST", "/api/v1/schedules", beat("beats"), ann)[1]["data"]
+        assert node.call("DELETE", "/api/v1/topics/beats")[0] == 200
+        assert node.call("PUT", f"/api/v1/schedules/{made['id']}", beat("beats"))[0] == 200
+        created = node.call("GET", "/api/v1/topics/beats")[1]["data"]
+        assert (created["owner"], created["durability"]) == ("ann", "memory")
+        assert next_run(node)["success"]
+        assert node.call("DELETE", "/api/v1/topics/beats")[0] == 200
+        for name, secret in [("beats", writer), ("without-rule", ann)]:
+            assert node.call("POST", "/api/v1/schedules", beat(name), secret)[0] == 201
+            assert node.call("GET", f"/api/v1/topics/{name}")[0] == 404

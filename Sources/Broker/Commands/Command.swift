@@ -216,6 +216,9 @@ package enum Command: Sendable {
         /// If true, the command replaces the topic with an empty one that has the same properties. The topic must
         /// already exist, and the user needs permission to delete it.
         package var replacesTopic = false
+        /// If true, the command creates the topic only if a publish would, and with the same settings. It is refused
+        /// with ``Refusal/topicUnknown(_:)`` if no topic rule allows creation on first use.
+        package var isFirstUse = false
 
         package init(
             name: TopicName, kind: TopicDefinition.Kind = .stream, durability: TopicDefinition.Durability = .disk,

@@ -30,6 +30,7 @@ package final class TopicHandler {
         _ create: Command.CreateTopic, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         if create.replacesTopic { return replaceTopic(create.name, reference, sessionIndex, &turn) }
+        if create.isFirstUse { return createForLaterPublish(create.name, reference, sessionIndex, &turn) }
         let session = context.sessions[sessionIndex]
         // Check the length first, because normalizing a long name is slow.
         if let length = create.owner?.utf8.count, length > Self.ownerLimit {
@@ -57,6 +58,25 @@ package final class TopicHandler {
         }
         let result = context.ledger.createTopic(creation)
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
+    }
+
+    private func createForLaterPublish(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = context.sessions[sessionIndex].connection
+        let principal = context.sessions[sessionIndex].principal
+        guard context.access.rule(for: name)?.isCreatedOnUse == true else {
+            return turn.refuse(.topicUnknown(name), connection, reference)
+        }
+        guard context.find(name, &turn) == nil else { return turn.refuse(.topicExists(name), connection, reference) }
+        do throws(Refusal) {
+            let creation = try creationOnFirstUse(name, toDo: .write, defaults: nil, by: principal)
+            let write = try context.ledger.createTopic(creation).get()
+            turn.answer(.topicCreated(write.definition), connection, reference)
+        } catch {
+            turn.refuse(error, connection, reference)
+        }
+        context.deliverPending(&turn)
     }
 
     /// Finds a topic, or creates it on first use.

@@ -42,6 +42,7 @@ extension RESTEndpoint {
             AuditedAction(.createSchedule, on: schedule.id, schedule.name), request, context
         ) {
             if let refusal = await refusalToRun(schedule, as: principal, context) { throw refusal }
+            try await createTopicOnFirstUse(of: schedule, requestedBy: principal, context)
             return try await services.addSchedule(schedule).get()
         }
         return .success(.created) { $0.schedule(created, showsContent: true, at: settings.clock().wall) }
@@ -64,9 +65,31 @@ extension RESTEndpoint {
             // whose token is limited to certain topics could reach other topics by editing someone else's schedule.
             if let refusal = await refusal(of: schedule, to: principal, context) { throw refusal }
             if let refusal = await refusalToRun(schedule, as: creator, context) { throw refusal }
+            try await createTopicOnFirstUse(of: schedule, requestedBy: principal, context)
             return try await services.replaceSchedule(found.id, by: schedule).get()
         }
         return .success { $0.schedule(created, showsContent: true, at: settings.clock().wall) }
+    }
+
+    /// Creates the schedule's topic if a publish by its owner would. Call this before storing the schedule, because
+    /// runs do not trust a recreated topic that is newer than their schedule.
+    private func createTopicOnFirstUse(
+        of schedule: Schedule, requestedBy principal: Principal, _ context: RoostContext
+    ) async throws {
+        // A schedule with readers needs a table, but the first use creates a stream.
+        guard case .publish(let topic, _, _, _) = schedule.action, schedule.readers == nil else { return }
+        let port = front(of: context)
+        guard await port.refusal(of: .create, on: topic, to: principal) == nil else { return }
+        var create = Command.CreateTopic(name: topic)
+        create.isFirstUse = true
+        let owner = authentication.value.users.restricting(schedule.creator)
+        let reply = await port.perform(.createTopic(create), as: owner, from: context.address)
+        switch reply {
+        // A missing topic is no error: somebody may create it before the first run.
+        case .refused(.topicUnknown), .refused(.topicExists): break
+        case .refused(let refusal): throw refusal
+        default: break
+        }
     }
 
     private static var newScheduleID: String {
