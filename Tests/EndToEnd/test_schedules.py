@@ -409,7 +409,8 @@ def test_a_schedule_follows_a_reused_topic_name_only_if_its_owner_reuses_it_priv
             if creator == "ann":
                 assert last["success"] and successor.history("mine")
             else:
-                assert last["code"] == "TOPIC_NOT_FOUND"
+                assert last["code"] == "INVALID_MESSAGE"
+                assert "created again" in last["error"] and "replace the schedule" in last["error"]
                 assert successor.history("mine") == successor.history("$schedules") == []
 
 
@@ -492,7 +493,7 @@ def test_the_schedule_of_a_deleted_private_topic_reaches_no_other_readers(tmp_pa
             assert next_run(node).get("code") == "TOPIC_NOT_FOUND"
             assert node.call("GET", "/api/v1/topics/mine")[0] == 404
             eve.publish("mine", "creates a public topic that Ann owns")
-            assert next_run(node).get("code") == "TOPIC_NOT_FOUND"
+            assert next_run(node).get("code") == "INVALID_MESSAGE"
             assert "SECRET" not in json.dumps(eve.history("mine"))
             assert node.call("PUT", f"/api/v1/schedules/{made['id']}", schedule, secret)[0] == 200
             eventually("the replacement publishes", lambda: "SECRET" in json.dumps(eve.history("mine")))

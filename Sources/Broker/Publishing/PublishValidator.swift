@@ -43,7 +43,10 @@ package final class PublishValidator {
         if let time = publish.scheduledAt,
             definition.isUnsafeSuccessor(after: time, for: context.sessions[sessionIndex].principal.user)
         {
-            return .topicUnknown(publish.topic)
+            // Name neither the owner nor the permissions: the schedule's owner may be allowed only to write.
+            return .invalidMessage(
+                "topic \"\(publish.topic)\" was deleted and created again, and may have other readers now: "
+                    + "check its permissions, then replace the schedule (roost schedule change)")
         }
         // A table has dead letters only if it was merged with a stream. A retry hides who wrote the message, so it
         // could take over a private row unnoticed (see `DisplacedReaders`).
