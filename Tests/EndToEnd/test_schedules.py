@@ -546,3 +546,16 @@ def test_creating_or_replacing_a_schedule_is_the_first_use_of_its_topic(tmp_path
         for name, secret in [("beats", writer), ("without-rule", ann)]:
             assert node.call("POST", "/api/v1/schedules", beat(name), secret)[0] == 201
             assert node.call("GET", f"/api/v1/topics/{name}")[0] == 404
+
+
+def test_a_schedule_follows_a_recreated_public_topic_only_while_authentication_is_off(tmp_path):
+    with Cluster(1, token=token("root", ["admin"])) as (node,):
+        make(node, "beats")
+        add(node, name="s", interval=1_000, publish={"topic": "beats", "message": 1})
+        assert node.call("DELETE", "/api/v1/topics/beats")[0] == 200
+        make(node, "beats")
+        assert next_run(node)["success"]
+        node.stop()
+        node.flags += auth_flags(tmp_path)
+        node.start()
+        assert next_run(node).get("code") == "INVALID_MESSAGE"

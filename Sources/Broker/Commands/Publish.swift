@@ -23,6 +23,7 @@ extension Command {
             var unknownAttribute: String?
             var deadLetterGeneration: UInt32?
             var isFromDatabase = false
+            var trustsAnyTopic = false
             var publisher: String?
             var scheduledAt: HybridTime?
         }
@@ -148,8 +149,14 @@ extension Command {
             set { fields.value.scheduledAt = newValue }
         }
 
+        /// Whether a scheduled message may create its topic, and go to any recreated one, because nothing is private.
+        package var trustsAnyTopic: Bool {
+            get { fields.value.trustsAnyTopic }
+            set { fields.value.trustsAnyTopic = newValue }
+        }
+
         /// Whether the message may create its topic on first use. A scheduled message may not: it could be meant for a
         /// private topic that has been deleted, or that this node has not received yet.
-        var mayCreateTopic: Bool { scheduledAt == nil }
+        var mayCreateTopic: Bool { scheduledAt == nil || trustsAnyTopic }
     }
 }

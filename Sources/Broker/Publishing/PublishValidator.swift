@@ -40,7 +40,7 @@ package final class PublishValidator {
         {
             return refusal
         }
-        if let time = publish.scheduledAt,
+        if let time = publish.scheduledAt, !publish.trustsAnyTopic,
             definition.isUnsafeSuccessor(after: time, for: context.sessions[sessionIndex].principal.user)
         {
             // Name neither the owner nor the permissions: the schedule's owner may be allowed only to write.

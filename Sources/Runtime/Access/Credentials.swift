@@ -54,6 +54,9 @@ package final class Authentication: Sendable {
     /// clients out.
     package var ignoresTokens: Bool { anonymousRole != nil && !verifier.canVerify }
 
+    /// Whether authentication is off: every client is an anonymous admin.
+    var isOff: Bool { ignoresTokens && anonymousRole == AccessPolicy.admin }
+
     /// Authenticates a token that a client sends after the connection was opened.
     package func principal(forLaterToken token: String, at wall: WallTime) -> Result<Principal, Refusal> {
         if ignoresTokens, let anonymous { return .success(anonymous) }

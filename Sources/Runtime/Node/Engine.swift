@@ -36,6 +36,8 @@ package final class Engine: Sendable {
     /// The current contents of the users file. Each schedule runs with the rights of the user who created it. If the
     /// file takes a right away from that user, the schedule loses the right too.
     let users = InUse(UserFile())
+    /// Whether authentication is currently off. If so, schedules have no private messages to protect.
+    let isAuthenticationOff = InUse(false)
     private let runner = Mutex<ScheduleRunner?>(nil)
 
     /// Opens the data directory and the log, and starts the log thread, the control plane and the links to peers.

@@ -112,6 +112,7 @@ package enum Node {
         // next start faster.
         start.end()
         engine.users.replace(authentication.users)
+        engine.isAuthenticationOff.replace(authentication.isOff)
         let group = MultiThreadedEventLoopGroup(numberOfThreads: configuration.loops)
         let settings = frontSettings(configuration, logger)
         reserveDescriptors(settings.admission.connectionLimit)
@@ -158,7 +159,8 @@ package enum Node {
 
         let reload = Reload(
             started: configuration, reread: reread, front: front, services: engine,
-            access: InUse(configuration.access), users: engine.users, logger: logger)
+            access: InUse(configuration.access), users: engine.users, isAuthenticationOff: engine.isAuthenticationOff,
+            logger: logger)
         var outcome: Outcome?
         while outcome == nil {
             switch await events.next() {

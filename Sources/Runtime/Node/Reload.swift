@@ -17,6 +17,8 @@ struct Reload: Sendable {
     /// The current contents of the users file. Schedules need this file, because each schedule runs with the rights of
     /// the user who created it.
     let users: InUse<UserFile>
+    /// Tells schedules whether authentication is currently off.
+    let isAuthenticationOff: InUse<Bool>
     let logger: Logger
 
     /// The settings that can change without a restart. Roles can also change, but are not listed here.
@@ -43,6 +45,7 @@ struct Reload: Sendable {
         }
         let before = front.setAuthentication(authentication)
         users.replace(authentication.users)
+        isAuthenticationOff.replace(authentication.isOff)
         record(from: before.users, to: authentication.users)
         record(from: access.value, to: configuration.access)
         access.replace(configuration.access)

@@ -197,6 +197,8 @@ final class ScheduleRunner: Sendable {
         publish.publisher = Schedule.publisher
         if let readers = firing.schedule.readers { publish.readers = .changed(readers) }
         publish.scheduledAt = engine.ledger.read { $0.registry.creationTime(of: firing.schedule) }
+        // A named user's schedule stays protected, because other nodes may have authentication on.
+        publish.trustsAnyTopic = engine.isAuthenticationOff.value && firing.schedule.creator.isAnonymous
         let durability = engine.ledger.read { $0.registry.topic(publish.topic)?.durability }
         publish.acknowledgement = durability == .memory ? .accepted : .stored
         let reply = await port.perform(.publish(publish), as: firing.schedule.creator)
