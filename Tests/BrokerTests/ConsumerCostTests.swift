@@ -61,6 +61,31 @@ struct ConsumerCostTests {
         #expect(tree.matches(topic("cafe\u{301}/7/x")).map(\.filter) == [filter("caf\u{E9}/7/+")])
     }
 
+    @Test("is limited when many scan topics at once, and they take turns")
+    func simultaneousScans() {
+        for number in 0..<1_200 { bench.create("many/\(number)") }
+        for number in 0..<300 { bench.create("few/\(number)") }
+        let texts: [String] = [String](repeating: "many/#", count: 40) + ["few/#"]
+        var clients: [ConnectionID] = []
+        for (index, text) in texts.enumerated() {
+            let client = bench.openConsumer(UInt32(index), as: ann, name: "c\(index)", expiry: .zero)
+            #expect(bench.consume([text], from: client))
+            clients.append(client)
+        }
+        for (client, text) in zip(clients, texts) {
+            bench.send(.consumer(.unsubscribe([ConsumerSubscription.ID(filter(text))])), from: client)
+        }
+        // The last consumer needs one more round, but the others use up the first turn.
+        let last = clients.removeLast()
+        bench.turn()
+        #expect(bench.lines(last).isEmpty)
+        bench.turn()
+        #expect(bench.lines(last).count == 1)
+        for client in clients { #expect(bench.lines(client).isEmpty) }
+        bench.runUntilIdle()
+        for client in clients { #expect(bench.lines(client).count == 1) }
+    }
+
     /// Gives a consumer a state of 64 KiB.
     private func enlarge(_ client: ConnectionID) {
         bench.send(.consumer(.setState([UInt8](repeating: 1, count: 65_536))), from: client)

@@ -396,7 +396,13 @@ final class ConsumerLifecycle {
     /// event loop is reached.
     func runSteps(of consumer: Consumer, _ turn: inout Turn) {
         guard !consumer.isOutOfMemory else { return }
+        guard turn.queuedStepBudget > 0 else {
+            // The shorter pause puts this consumer ahead of those that have just run, so that they take turns.
+            let pause: Duration = TopicWork.pause - Duration.microseconds(1)
+            return turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + pause)
+        }
         var budget = context.settings.topics.perTurn
+        defer { turn.queuedStepBudget -= context.settings.topics.perTurn - budget }
         while budget > 0, let step = consumer.steps.popFirst() {
             switch step {
             case .scan(let filter, let scan, let last):
@@ -497,7 +503,7 @@ final class ConsumerLifecycle {
                 consumer.reader.advance(to: context.topics[topic].delivered, in: name)
             case .resume: consumer.reader.catchUp(in: name)
             case .forget:
-                if consumer.subscriptions.matching(name).isEmpty { consumer.reader.forget(name, &context.topics) }
+                if !consumer.subscriptions.hasMatch(for: name) { consumer.reader.forget(name, &context.topics) }
             }
         }
         memoryLimiter.limitMemory(of: consumer, &turn)

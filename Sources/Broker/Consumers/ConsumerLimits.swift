@@ -55,6 +55,9 @@ enum ConsumerLimits {
     /// The maximum number of steps that consumer groups may take while the shard handles one input. A step reads or
     /// assigns one message, or visits one topic. This is the initial value of ``Turn/groupBudget``.
     static let groupStepsPerTurn = 4_096
+    /// How many queued steps all consumers together may run while the shard handles one input. A scan counts one step
+    /// for each topic name. This is the initial value of ``Turn/queuedStepBudget``.
+    static let queuedStepsPerTurn = 8_192
     /// The size limit of a consumer's saved progress. Cursors that do not fit are left out. When the consumer is
     /// resumed, it reads those topics from their oldest message.
     static let progressBytes = 1 << 20

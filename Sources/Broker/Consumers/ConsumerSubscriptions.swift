@@ -55,6 +55,9 @@ struct ConsumerSubscriptions {
         return found
     }
 
+    /// Whether ``matching(_:)`` would find a subscription. Stops at the first match.
+    func hasMatch(for topic: TopicName) -> Bool { all[ID(TopicFilter(topic))] != nil || wildcards.hasMatch(for: topic) }
+
     /// Fills the cache of ``matching(_:)`` for a topic. `filters` must be the filters that match the topic, sorted.
     mutating func noteMatches(_ filters: some Collection<TopicFilter>, of topic: TopicName) {
         guard lastMatch?.topic != topic else { return }

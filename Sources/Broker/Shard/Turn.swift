@@ -12,6 +12,8 @@ package struct Turn {
     /// How many more steps the consumer groups may take, in total, while the shard processes the current input. A step
     /// reads or assigns one message, or visits one topic.
     var groupBudget = ConsumerLimits.groupStepsPerTurn
+    /// How many more queued steps (``ConsumerStep``) all consumers together may run for the current input.
+    var queuedStepBudget = ConsumerLimits.queuedStepsPerTurn
     /// How many deliveries the shard has made for this input. A large message counts as several.
     /// ``DeliveryBacklog/receiversPerStep`` limits this number.
     private(set) var servedReceivers = 0
