@@ -198,6 +198,18 @@ struct EventStreamTests {
         #expect(cursors[name("sensors/building-0")] == nil)
     }
 
+    @Test("does not encode the topics of a wildcard that cannot stay in the id")
+    func skippedTopics() throws {
+        let topics: [(topic: TopicName, cursor: Cursor)] = (1_000..<3_000).map { number in
+            (topic: name("t\(number)"), cursor: Cursor())
+        }
+        let ofAll: String? = try stream().get().live(topics)
+        let ofLast: String? = try stream().get().live(Array(topics.suffix(513)))
+        // A topic takes the place of the one that it pushes out, so encoding more topics would change the order.
+        #expect(ofAll != nil)
+        #expect(ofAll == ofLast)
+    }
+
     @Test("does not encode all positions again when it omits a topic of a run that has ended")
     func endedRuns() throws {
         var topics: [(topic: TopicName, cursor: Cursor)] = []

@@ -97,7 +97,9 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         switch reply {
         case .subscribed(_, let cursors, _, _):
             countAnsweredSubscription()
-            for (topic, cursor) in cursors {
+            // Each topic pushes the oldest one out of a full id, so only the last ones matter. The extra topic makes
+            // the id say that some are omitted.
+            for (topic, cursor) in cursors.suffix(EventStreamPositions.topicLimit + 1) {
                 positions.add(topic, at: cursor)
                 // Replace the stored position with the broker's cursor, even if that cursor is earlier. For a table,
                 // the broker may start the subscription earlier than the client asked.
