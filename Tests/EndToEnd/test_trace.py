@@ -241,6 +241,18 @@ def test_tracing_needs_the_right_to_monitor_and_message_data_the_right_to_read(c
     assert "data" not in traced.until(type="published")
 
 
+@pytest.mark.parametrize("guess", [1234, 9999])
+def test_a_trace_does_not_tell_a_former_reader_whether_a_filter_matches(cluster, connect_client, trace, topic, guess):
+    ann, eve = connect_client(cluster[0], as_user("ann")), token("eve", roles=["user", "watcher"])
+    ann.create(topic, kind="table")
+    ann.replicate(topic, {"pin": 0}, key="card", readers={"users": ["ann", "eve"]})
+    connect_client(cluster[0], eve).subscribe(topic, filters={"pin": guess})
+    traced = trace(cluster[0], eve, topic=topic)
+    ann.publish(topic, {"pin": 1234}, key="card", readers={"users": ["ann"]})
+    published = traced.until(type="published")
+    assert traced.until(type="delivery", id=published["id"], user="eve")["outcome"] == "forbidden"
+
+
 def test_a_trace_shows_the_reports_of_schedules_only_to_admins(cluster, trace):
     watcher = trace(cluster[0], token("wat", roles=["watcher", "planner"]), topic="$schedules")
     admin = trace(cluster[0], topic="$schedules")

@@ -200,6 +200,8 @@ package struct LoopView {
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
         if item.isSilent { return (.sent, "it has already received a copy of this message") }
+        // Never apply a session's filters to a row that it may not read, even if it gets a delete event instead. The
+        // outcome would confirm guesses about the row's value.
         if isHidden(item, selected.message, sessionIndex) {
             return (.forbidden, "it is not among the row's readers")
         }
