@@ -471,8 +471,9 @@ extension HTTPRelay: HTTPStreamTransport {
         let (byteCount, channel) = (unflushedBytes, context.channel)
         unflushedBytes = 0
         encryptionSteps = .small
+        let isBackup = stream?.isSendingBackup == true
         context.flush()
-        front.confined?.checkMemory(afterResponding: byteCount, on: channel)
+        front.confined?.checkMemory(afterResponding: byteCount, isBackup: isBackup, on: channel)
     }
 
     func streamWantsToRead() {

@@ -52,6 +52,7 @@ struct BackupEndpoint: Sendable {
             (0...(1 << 53)).contains(offset)
         else { throw Refusal.invalidMessage("\"offset\" and \"count\" must be whole numbers") }
         let bytes = try await services.readBackup(id, file: file, at: offset, count: count).get()
+        if let stream = context.channel as? HTTPStream { stream.isSendingBackup = true }
         return .content(.ok, bytes, type: "application/octet-stream")
     }
 

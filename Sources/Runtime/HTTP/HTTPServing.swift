@@ -37,6 +37,8 @@ struct HTTPServing: Sendable {
                 maxHeaderFieldCount: settings.admission.headFieldLimit))
         let http = HTTP1Channel(
             responder: { request, writer, channel in
+                // A proxy can reuse an admin's connection for another client.
+                if let stream = channel as? HTTPStream { stream.isSendingBackup = false }
                 let isOpen = gate.admitRequest()
                 var refusal: Refusal? = isOpen ? nil : .draining
                 var client: NetworkAddress?

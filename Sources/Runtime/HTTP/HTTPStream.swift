@@ -40,6 +40,7 @@ final class HTTPStream: Channel, ChannelCore {
     private let halfClosedLimit: Duration
     /// Whether `halfClosedLimit` has elapsed.
     private let isLimitReached = Atomic(false)
+    private let backupFlag = Atomic(false)
     /// Always set. It is optional only because `init` needs `self` to create the pipeline.
     private let storedPipeline = Mutex<ChannelPipeline?>(nil)
 
@@ -71,6 +72,12 @@ final class HTTPStream: Channel, ChannelCore {
     var _channelCore: any ChannelCore { self }
     /// Whether the client has left: the connection is closed, or has been half-closed for `halfClosedLimit`.
     var isAbandoned: Bool { !isActive || isLimitReached.load(ordering: .relaxed) }
+
+    /// Whether the latest request is an admin's backup download. Its response may wait for the socket in a shortage.
+    var isSendingBackup: Bool {
+        get { backupFlag.load(ordering: .relaxed) }
+        set { backupFlag.store(newValue, ordering: .relaxed) }
+    }
 
     // MARK: From the connection
 

@@ -116,9 +116,9 @@ extension FrontLoop {
         resetIfOutputWaits(in: context.channel, of: client)
     }
 
-    /// Like ``checkMemory(afterWriting:isShared:to:)``, for an HTTP connection.
-    func checkMemory(afterResponding byteCount: Int, on channel: any Channel) {
-        if isInEmergency(afterBuffering: byteCount) { resetIfOutputWaits(in: channel, of: nil) }
+    /// Like ``checkMemory(afterWriting:isShared:to:)``, for an HTTP connection. Backup downloads are exempt.
+    func checkMemory(afterResponding byteCount: Int, isBackup: Bool, on channel: any Channel) {
+        if isInEmergency(afterBuffering: byteCount), !isBackup { resetIfOutputWaits(in: channel, of: nil) }
     }
 
     private func resetIfOutputWaits(in channel: any Channel, of client: ClientConnection?) {
