@@ -56,6 +56,34 @@ struct MemoryShortageTests {
         #expect(bench.shard.subscriptionCount == 0)
     }
 
+    @Test("lets an evicted consumer acknowledge and close, but sends it nothing more")
+    func finishesAfterEviction() {
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        let reader = bench.open(1)
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1)
+        let wanted = ConsumerSubscription(.init(filter("old")), guarantee: .atLeastOnce)
+        let commands: [ConsumerCommand] = [.open(options), .subscribe([wanted])]
+        for command in commands {
+            bench.send(.consumer(command), from: reader)
+            bench.runUntilIdle()
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+            bench.runUntilIdle()
+        }
+        for payload in ["7", "8"] { bench.publish("old", payload) }
+        bench.deliver()
+        bench.runUntilIdle()
+        memory.areStepsTooLarge = true
+        bench.send(.ping, from: reader)
+        memory.areStepsTooLarge = false
+        #expect(bench.lines(reader).contains("#1 7"))
+
+        bench.send(.consumer(.acknowledge(1)), from: reader)
+        bench.send(.consumer(.close(expiry: nil, keepsWill: false)), from: reader)
+        let unwanted = bench.lines(reader).filter { $0.hasPrefix("refused") || $0.hasPrefix("#") }
+        #expect(unwanted.isEmpty)
+        #expect(bench.closes == ["evicted"])
+    }
+
     @Test("evicts even a small subscriber of a new topic once the loop has grown too much")
     func limitsNewFeeds() {
         memory.hasAllowance = false

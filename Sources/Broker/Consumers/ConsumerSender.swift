@@ -149,6 +149,7 @@ final class ConsumerSender {
             throw .invalidMessage("no delivery with the number \(number) is waiting for an acknowledgement")
         }
         saver.remove(number, of: consumer, isCompleted: true, &turn)
+        if let sessionIndex = context.session(of: consumer), context.isEvicted(sessionIndex) { return }
         serve(consumer, &turn)
     }
 

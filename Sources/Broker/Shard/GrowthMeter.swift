@@ -41,7 +41,7 @@ extension ShardContext {
     }
 
     /// Closes a connection for lack of memory. Its sessions end later. Until then, they start no jobs and no reads, and
-    /// all their requests except publishes are refused.
+    /// they can only publish, acknowledge deliveries and close their consumers.
     func evict(_ connection: ConnectionID, _ turn: inout Turn) {
         if let sessionIndex = sessions.index(of: connection) {
             let root = sessions.root(of: sessionIndex)

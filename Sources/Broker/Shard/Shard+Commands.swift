@@ -65,7 +65,7 @@ extension Shard {
             if case .publish(let publish) = request.command {
                 publisher.stage(publish, to: nil, request.reference, sessionIndex, &publishes, &turn)
             } else if context.isEvicted(sessionIndex) {
-                for _ in 0..<command.replyCount { turn.refuse(.shortOfMemory, connection, request.reference) }
+                performAfterEviction(request, sessionIndex, &turn)
             } else {
                 let mark = context.beginStep()
                 perform(request, sessionIndex, &turn)
@@ -96,6 +96,19 @@ extension Shard {
         switch command {
         case .request, .setPresence, .typing(_, true, _): context.ledger.fenceReason.map { Refusal.unavailable($0) }
         default: nil
+        }
+    }
+
+    /// Performs only commands that finish something. Refusing those would repeat deliveries or publish a will.
+    private func performAfterEviction(_ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        switch request.command {
+        case .acknowledge, .consumer(.acknowledge), .consumer(.confirmReceipt), .consumer(.close):
+            let mark = context.beginStep()
+            perform(request, sessionIndex, &turn)
+            context.endStep(mark, of: nil, &turn)
+        default:
+            let connection = context.sessions[sessionIndex].connection
+            for _ in 0..<request.command.replyCount { turn.refuse(.shortOfMemory, connection, request.reference) }
         }
     }
 
