@@ -79,6 +79,22 @@ extension GroupTests {
         #expect(bench.ledger.registry.topic(topic("$dead/work"))?.settings.retention == Retention.unlimited)
     }
 
+    @Test("write a dead letter even if its topic's retention cannot be corrected")
+    func deadLetterDespiteRefusedRetention() {
+        let bench = bench()
+        let (short, bob) = (Retention(messages: 5), bench.open(2, Self.bob))
+        bench.send(.createTopic(Command.CreateTopic(name: topic("work"), retention: short)), from: bob)
+        bench.runUntilIdle()
+        _ = join(bench, 0, acknowledges: true)
+        leaveDeadLetter(bench, "first")
+        bench.ledger.createEarlier(topic("work"), durability: .disk)
+        bench.deliver()
+        bench.ledger.changeRefusal = .rateLimited
+        leaveDeadLetter(bench, "second")
+        let root = bench.open(1, Principal(user: "root", roles: ["admin"]))
+        #expect(letters(bench, root).count == 2)
+    }
+
     @Test("hide dead letters where a topic was destroyed without them, and begin anew after them")
     func deadLettersRemain() {
         let bench = benchWithDeadLetter()

@@ -21,6 +21,8 @@ final class TestLedger: Ledger {
     var fenceReason: String?
     /// Runs once, just before the next publish, change or deletion. It stands for another loop that writes first.
     var beforeWrite: (() -> Void)?
+    /// If set, every change of a topic fails with this refusal.
+    var changeRefusal: Refusal?
     /// Like ``beforeWrite``, but runs before every publish.
     var beforePublish: ([Draft]) -> Void = { _ in }
     var lowestWireVersion = WireVersions.spoken.highest
@@ -142,6 +144,7 @@ final class TestLedger: Ledger {
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?,
         isByOwnerOrAdmin: Bool
     ) -> Result<TopicWrite, Refusal> {
+        if let changeRefusal { return .failure(changeRefusal) }
         beforeWrite.take()?()
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown(name)) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.changedConcurrently(name)) }

@@ -58,7 +58,7 @@ final class DeadLetterWriter {
         let letters = context.find(name, &turn).flatMap { context.topics[ifKnown: $0]?.definition }
         guard !context.isOutdated(name), let definition = context.topics[topic]?.definition else { return nil }
         if let letters {
-            if letters.keepsDeadLetters(of: definition) { return try adopt(letters, for: definition) }
+            if letters.keepsDeadLetters(of: definition) { return adopt(letters, for: definition) }
             // This dead-letter topic belongs to an earlier topic with the same name. Older versions of Roost left the
             // dead-letter topic behind when they deleted a topic.
             _ = context.ledger.destroyTopic(name, authorizedBy: letters)
@@ -74,7 +74,7 @@ final class DeadLetterWriter {
             guard let letters = context.topics[name]?.definition, letters.keepsDeadLetters(of: definition) else {
                 return nil
             }
-            return try adopt(letters, for: definition)
+            return adopt(letters, for: definition)
         case .failure(let refusal): throw refusal
         }
     }
@@ -85,14 +85,14 @@ final class DeadLetterWriter {
     }
 
     /// Corrects the retention of a dead-letter topic that was made for a topic that has lost a merge against `source`.
-    private func adopt(_ letters: TopicDefinition, for source: TopicDefinition) throws(Refusal) -> TopicDefinition {
+    private func adopt(_ letters: TopicDefinition, for source: TopicDefinition) -> TopicDefinition {
         // Another mask means that an admin may have chosen the settings.
         guard letters.owner != source.owner, letters.settings.permission == .adminsOnly else { return letters }
         let wanted = retention(of: letters.name, source: source)
         guard letters.settings.retention != wanted else { return letters }
-        let result = context.ledger.changeTopic(
+        // A refusal must not hold up this dead letter. The next one tries again.
+        _ = context.ledger.changeTopic(
             letters.name, retention: wanted, permission: nil, authorizedBy: letters, isByOwnerOrAdmin: true)
-        if case .failure(let refusal) = result { throw refusal }
         return letters
     }
 
