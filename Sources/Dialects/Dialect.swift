@@ -70,6 +70,10 @@ package protocol Dialect: AnyObject {
     /// forces every handler to report its memory.
     var heldBytes: Int { get }
 
+    /// The part of ``heldBytes`` that one delivery can double, such as a table of positions. In a shortage, the node
+    /// reads it before each delivery, so it must take constant time. Default: 0.
+    var deliveryStateBytes: Int { get }
+
     /// Whether the handler has buffered client input that it has not translated yet. MQTT does this with the packets
     /// that follow CONNECT, until the client's session is open. Default: false.
     var hasBufferedInput: Bool { get }
@@ -155,6 +159,8 @@ extension Dialect {
     package var hasBufferedInput: Bool { false }
 
     package var unfinishedInputBytes: Int { 0 }
+
+    package var deliveryStateBytes: Int { 0 }
 
     package var bufferedInputBytes: Int { 0 }
 

@@ -43,6 +43,8 @@ package final class RustyDBWatchConversation: Dialect {
         return (startCount + cursor.offsets.count) * 64
     }
 
+    package var deliveryStateBytes: Int { cursor.offsets.count * 64 }
+
     private static func topic(_ name: String) -> Result<TopicName, Refusal> {
         do throws(TopicNameError) { return .success(try TopicName(name)) } catch {
             return .failure(.invalidMessage(error.description))

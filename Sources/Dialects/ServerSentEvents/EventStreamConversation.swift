@@ -74,6 +74,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
         return filterBytes + positions.heldBytes + startBytes
     }
 
+    package var deliveryStateBytes: Int { positions.heldBytes + (earlyPositions?.heldBytes ?? 0) }
+
     package func initialRequests() -> [Request] {
         // Subscribe to each topic with a separate command. If one is refused, the error can then name the topic.
         filters.map { filter -> Request in

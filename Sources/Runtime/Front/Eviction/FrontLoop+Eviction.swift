@@ -150,7 +150,7 @@ extension FrontLoop {
     func admitDelivery(to client: ClientConnection) -> Bool {
         if heapMeter.allowsGrowth() { return true }
         guard client.stage == .open, let connection = client.connection else { return false }
-        if client.dialect.heldBytes < Self.idleBytes { return true }
+        if client.dialect.deliveryStateBytes < Self.idleBytes { return true }
         evictSoon(connection)
         return false
     }
