@@ -46,6 +46,14 @@ struct RowHeads: Sendable {
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
         if let original {
+            // A known message id does not imply a known row: the broker's own ids match whatever the key is. There are
+            // then no readers to keep, and the copy would be public.
+            if known == nil {
+                if isEnd { return .failure(.rowUnknown) }
+                if case .kept = wish.readers {
+                    return .failure(wish.mustBePrivate ? .tableRequiresReaders : .rowNeedsReaders)
+                }
+            }
             // This write is a retry, so it keeps the original write's readers (the users who may read the row).
             // Otherwise, a node that receives the retry first could show the old value to users who got access later.
             //

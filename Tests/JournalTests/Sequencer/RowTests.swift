@@ -36,14 +36,14 @@ struct RowTests {
     /// A peer's version of a row. `time` is in milliseconds after the test's own time.
     private func record(
         _ key: String, revision: UInt64, position: UInt64, after milliseconds: Int64, payload: String = "9",
-        id: String? = nil
+        id: String? = nil, user: String = "ada"
     ) -> Record {
         Record(
             origin: peer, slot: Slot(of: table), position: position,
             time: HybridTime(milliseconds: UInt64(wall.milliseconds + milliseconds)), seen: 0,
             body: .message(
                 Message(
-                    topic: table, generation: 1, offset: position, event: "update", key: key, publisher: "ada",
+                    topic: table, generation: 1, offset: position, event: "update", key: key, publisher: user,
                     source: "p",
                     messageID: id, expiry: nil, payload: Array(payload.utf8), row: RowVersion(revision: revision))))
     }
@@ -300,6 +300,17 @@ struct RowTests {
         #expect(try sequencer.publish(retry, at: wall, into: &batch).get().isRepeat)
         let expected = isReplaced ? RowReaders(users: [], groups: []) : nil
         #expect(batch.last?.record.message?.row?.readers == expected)
+    }
+
+    @Test("writes no public copy if it knows the message id but not the row", arguments: ["1", "null"])
+    func duplicateOfUnknownRow(payload: String) throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        let original = record("a", revision: 1, position: 1, after: 0, id: "m", user: "$schedule")
+        _ = sequencer.admit(original, at: wall, into: &batch)
+        let retry = draft("b", payload, id: "m", needsOwnRecord: true, user: "$schedule")
+        let result = sequencer.publish(retry, at: wall, into: &batch)
+        let expected: SequencerRefusal = payload == "null" ? .rowUnknown : .rowNeedsReaders
+        #expect(throws: expected) { try result.get() }
     }
 
     @Test("delivers a peer's newer version even if its message id was used before")
