@@ -11,7 +11,7 @@ import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import LIMIT, Cluster, eventually
-from crowd import DISCONNECTED, connection, despite_eviction
+from crowd import DISCONNECTED, connection, despite_eviction, narrow_connection
 from live import Live
 from test_socket_memory import queues
 from tokens import auth_flags, token
@@ -133,6 +133,22 @@ def test_requests_for_a_schedule_do_not_keep_its_parsed_sql(tmp_path):
         assert memory(node, "VmHWM") - before < (30 + 6 * os.cpu_count()) * MEBIBYTE
 
 
+def download_backup_part(node):
+    """Returns the start of the largest file of a new backup. It does not fit into the socket at once."""
+    status, response = despite_eviction(node, lambda: node.call("POST", "/api/v1/backups"))
+    assert status == 201, response
+    backup = response["data"]
+    name = max(backup["files"], key=lambda file: file["size"])["name"]
+
+    def download():
+        with contextlib.closing(http.client.HTTPConnection(node.front)) as client:
+            client.sock = narrow_connection(node)
+            client.request("GET", f"/api/v1/backups/{backup['id']}/{name}?count={MEBIBYTE}")
+            return client.getresponse().read()
+
+    return despite_eviction(node, download)
+
+
 def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypatch):
     """The node restarts with too little memory for its topics, so closing connections cannot end the shortage."""
     monkeypatch.setenv("ROOST_LOOPS", "1")
@@ -172,4 +188,5 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
         with is_closed, contextlib.closing(Wire(node)) as wire:
             wire.say("list-topic", id="list", filter="0/+", limit=10_000)
             wire.answer("list")
+        assert len(download_backup_part(node)) == MEBIBYTE
         assert despite_eviction(node, lambda: node.call("DELETE", "/api/v1/topics/1"))[0] < 300
