@@ -77,7 +77,8 @@ struct ConsumerCostTests {
         }
         // The last consumer needs one more round, but the others use up the first turn.
         let last = clients.removeLast()
-        bench.turn()
+        let next = Now(monotonic: bench.now.monotonic + Duration.microseconds(50), wall: bench.now.wall)
+        bench.run { $0.advance(to: next, into: &$1) }
         #expect(bench.lines(last).isEmpty)
         bench.turn()
         #expect(bench.lines(last).count == 1)

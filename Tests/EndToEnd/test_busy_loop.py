@@ -11,6 +11,7 @@ import mqtt
 from cluster import Cluster, eventually
 from crowd import address, connection, parsed, upgrade
 from live import LIMIT, live
+from loop_probes import loop_cpu_seconds, probed_loops
 from wire import Wire, masked
 
 SENDERS = 100
@@ -52,6 +53,31 @@ def test_a_cheap_request_overtakes_costly_input(node):
                 wire.socket.sendall(request("publish", topicName="order", message="costly") + COSTLY)
             bystander.say("publish", topicName="order", message="cheap")
         assert [event["data"] for event in subscriber.take(SENDERS + 1)].index("cheap") < SENDERS / 2
+
+
+def test_the_loop_answers_while_many_timers_are_due(node):
+    # A timer checks 10,000 names, so each list needs one. The filter fails only at the last level of a name.
+    names = ["a/" * 30 + str(number) for number in range(10_000)]
+    query = {"method": "list-topic", "id": 1, "attributes": {"filter": "+/" * 30 + "none"}}
+    listing = masked(0x81, json.dumps(query).encode())
+    with ExitStack() as stack:
+        admin, *listers = (stack.enter_context(closing(Wire(node))) for _ in range(201))
+        for start in range(0, len(names), 200):
+            admin.write_all(
+                json.dumps({"method": "create-topic", "id": 1, "attributes": {"topicName": name}})
+                for name in names[start : start + 200]
+            )
+        one_list = loop_cpu_seconds(node, lambda: admin.write_all([json.dumps(query)] * 10)) / 10
+        with probed_loops(node, 1) as delays:
+            with stopped(node):
+                for wire in listers:
+                    wire.socket.sendall(listing * 100)
+            for wire in listers:
+                assert wire.answer(1)["topics"] == []
+            first = len(delays)
+            eventually("the loop has answered 9 more pings", lambda: len(delays) >= first + 9)
+        median = sorted(seconds for seconds, _ in delays[first : first + 9])[4]
+        assert median < 0.03 + 15 * one_list
 
 
 @pytest.fixture

@@ -397,9 +397,7 @@ final class ConsumerLifecycle {
     func runSteps(of consumer: Consumer, _ turn: inout Turn) {
         guard !consumer.isOutOfMemory else { return }
         guard turn.queuedStepBudget > 0 else {
-            // The shorter pause puts this consumer ahead of those that have just run, so that they take turns.
-            let pause: Duration = TopicWork.pause - Duration.microseconds(1)
-            return turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + pause)
+            return turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
         }
         var budget = context.settings.topics.perTurn
         defer { turn.queuedStepBudget -= context.settings.topics.perTurn - budget }

@@ -15,13 +15,20 @@ struct DeadlineQueue<Element: Hashable> {
     private var heap: [Entry] = []
     /// The index of each element in `heap`.
     private var heapIndexes: [Element: Int] = [:]
-    private var lastNumber: UInt64 = 0
+    /// The number of the entry that was scheduled last. Entries are numbered in ascending order.
+    private(set) var lastNumber: UInt64 = 0
 
     /// The earliest deadline; the distant future if there is none.
     @inline(__always) var next: MonotonicTime { heap.isEmpty ? .distantFuture : heap[0].time }
 
     /// The number of elements.
     var count: Int { heap.count }
+
+    /// Whether the element has a deadline at or before `time`.
+    func isDue(_ element: Element, at time: MonotonicTime) -> Bool {
+        guard next <= time, let heapIndex = heapIndexes[element] else { return false }
+        return heap[heapIndex].time <= time
+    }
 
     /// Sets the deadline of an element. The distant future means never.
     mutating func schedule(_ element: Element, at time: MonotonicTime) {
@@ -47,9 +54,9 @@ struct DeadlineQueue<Element: Hashable> {
         return due
     }
 
-    /// Removes and returns the earliest element, if it is due.
-    mutating func removeFirst(dueAt now: MonotonicTime) -> Element? {
-        guard let first = heap.first, first.time <= now else { return nil }
+    /// Removes and returns the earliest element, if it is due and its entry's number is at most `number`.
+    mutating func removeFirst(dueAt now: MonotonicTime, through number: UInt64 = .max) -> Element? {
+        guard let first = heap.first, first.time <= now, first.number <= number else { return nil }
         cancel(first.element)
         return first.element
     }

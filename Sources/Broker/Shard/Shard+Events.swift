@@ -142,18 +142,25 @@ extension Shard {
     /// shortage, so a short pause would keep the loop busy with rescheduling them.
     private static var growthPause: Duration { .milliseconds(50) }
 
-    /// Handles all deadlines that are due at `now`.
-    package func advance(to now: Now, into effects: inout [ShardEffect]) {
+    /// Handles the deadlines that are due at `now`, earliest first.
+    ///
+    /// Thousands can be due at once, so this method stops when it runs out of time or of ``Turn/queuedStepBudget``. The
+    /// remaining deadlines stay due, and come first in the next call.
+    ///
+    /// - Parameter hasTime: called after each deadline. Returns false to stop.
+    package func advance(to now: Now, into effects: inout [ShardEffect], while hasTime: () -> Bool = { true }) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         var hasEvicted = false
-        for deadline in turn.removeDue() {
+        let round = turn.startRound()
+        while turn.queuedStepBudget > 0, let deadline = turn.removeNextDue(inRound: round) {
             let client = owner(of: deadline)
             // An evicted connection frees its memory only after this call, so the other connections must wait. They
             // also wait if their timers together take too much memory.
             if client != nil, hasEvicted || !context.allowsGrowth() {
                 let pause: Duration = hasEvicted ? TopicWork.pause : Self.growthPause
                 turn.schedule(deadline, at: now.monotonic + pause)
+                guard hasTime() else { return }
                 continue
             }
             let mark = context.beginStep()
@@ -199,6 +206,7 @@ extension Shard {
             case .receipts: monitoring.receiptsAreDue(&turn)
             }
             if !context.endStep(mark, of: client, &turn) { hasEvicted = true }
+            guard hasTime() else { return }
         }
     }
 

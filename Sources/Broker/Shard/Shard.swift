@@ -149,7 +149,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         monitoring.viewSource = self
     }
 
-    /// When ``advance(to:into:)`` must be called next.
+    /// When ``advance(to:into:while:)`` must be called next.
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
     /// Returns the initial value of the counter that generates `replyTo` and `ackId` numbers. The value is

@@ -67,14 +67,29 @@ package struct Turn {
     package mutating func nextNumber() -> UInt64 { agenda.nextNumber() }
 
     /// Sets the time of a deadline. The distant future means never.
+    ///
+    /// Overdue deadlines take turns. A time in the past does not put a deadline ahead of those that the last round left
+    /// waiting. Nor does it cost one of them its place.
     mutating func schedule(_ deadline: Deadline, at time: MonotonicTime) {
-        agenda.deadlines.schedule(deadline, at: time)
+        let start = agenda.roundStart
+        if time <= now.monotonic, agenda.deadlines.isDue(deadline, at: start) { return }
+        agenda.deadlines.schedule(deadline, at: max(time, start))
     }
 
     mutating func cancel(_ deadline: Deadline) { agenda.deadlines.cancel(deadline) }
 
-    /// Removes and returns all deadlines that are due, earliest first.
-    mutating func removeDue() -> [Deadline] { agenda.deadlines.removeDue(at: now.monotonic) }
+    /// Starts a round of the deadlines that are due now. Those that are scheduled later wait for the next round.
+    ///
+    /// - Returns: the value to pass to ``removeNextDue(inRound:)``.
+    mutating func startRound() -> UInt64 {
+        agenda.roundStart = now.monotonic
+        return agenda.deadlines.lastNumber
+    }
+
+    /// Removes and returns the earliest deadline of a round; nil if none is left.
+    mutating func removeNextDue(inRound round: UInt64) -> Deadline? {
+        agenda.deadlines.removeFirst(dueAt: now.monotonic, through: round)
+    }
 
     /// Sets a timeout.
     mutating func expire(_ item: Expiries.Item, at time: MonotonicTime) {
@@ -103,6 +118,8 @@ package struct Turn {
 /// The deadlines and reads that a shard is waiting for.
 struct Agenda {
     fileprivate var deadlines = DeadlineQueue<Deadline>()
+    /// When the shard last started to handle the deadlines that were due.
+    fileprivate var roundStart = MonotonicTime.zero
     fileprivate var expiries = Expiries()
     fileprivate var reads: [ReadID: ReadPurpose] = [:]
     private var lastNumber: UInt64

@@ -598,7 +598,9 @@ package final class FrontLoop {
 
     private func advance() {
         wakeUp = nil
-        shard.advance(to: settings.clock(), into: &effects)
+        let now = settings.clock()
+        let end = now.monotonic + DeliveryTurn.length
+        shard.advance(to: now, into: &effects, while: { self.settings.clock().monotonic < end })
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
         // More work is already due, but the loop must check its sockets first. A timer could fire before that check, so
