@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
+from bystanders import cpu_seconds
 from cluster import Cluster, eventually
 from live import LIMIT, connect, live
 from schedule_log import write_removed_schedules
@@ -218,6 +219,22 @@ def test_a_restricted_token_cannot_act_through_the_schedule_of_another_user(guar
     publish = {"name": "p", "interval": 3_600_000, "publish": {"topic": "private", "message": 1}}
     assert guarded.call("PUT", f"/api/v1/schedules/{ident}", publish, restricted)[0] == 403
     assert guarded.call("DELETE", f"/api/v1/schedules/{ident}", token=restricted)[0] == 200
+
+
+def test_a_request_for_one_schedule_does_not_parse_the_others(tmp_path):
+    sql = f"SELECT {','.join(f't.c{number:x}' for number in range(2_000))} FROM news t"
+    restricted = token("ann", ["user"], topics={"read": ["news"]})
+    with Cluster(1, *auth_flags(tmp_path), token=token("ann", ["user"])) as (node,):
+        make(node, "news")
+        ids = [add(node, name="wide", interval=86_400_000, query={"sql": sql})["id"] for _ in range(50)]
+
+        def get(path):
+            for _ in range(3):
+                assert node.call("GET", path, token=restricted)[0] == 200
+
+        for_all = cpu_seconds(node, lambda: get("/api/v1/schedules"))
+        for_one = cpu_seconds(node, lambda: get(f"/api/v1/schedules/{ids[0]}"))
+        assert for_one < for_all / 4
 
 
 def create_as(node, user):

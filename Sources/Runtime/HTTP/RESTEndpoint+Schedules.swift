@@ -10,7 +10,7 @@ extension RESTEndpoint {
     func listSchedules(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         var visible: [(Schedule, Bool)] = []
-        for schedule in try await visibleSchedules(request, context) {
+        for schedule in try await visibleSchedules(among: services.schedules(), request, context) {
             let showsContent = await isContentReadable(of: schedule, by: principal, context)
             visible.append((schedule, showsContent))
         }
@@ -156,14 +156,17 @@ extension RESTEndpoint {
         }
     }
 
-    private func visibleSchedules(_ request: Request, _ context: RoostContext) async throws -> [Schedule] {
+    /// Returns the schedules that the user may see. This can parse the SQL of each candidate.
+    private func visibleSchedules(
+        among candidates: [Schedule], _ request: Request, _ context: RoostContext
+    ) async throws -> [Schedule] {
         let principal = try principal(request).get()
         let isAdmin =
             await front(of: context).refusal(
                 of: .manage, on: try RequestReading.topicName(ScheduleRunner.topic), to: principal) == nil
-        if isAdmin { return services.schedules() }
+        if isAdmin { return candidates }
         var visible: [Schedule] = []
-        for schedule in services.schedules() where schedule.creator.user == principal.user {
+        for schedule in candidates where schedule.creator.user == principal.user {
             // A schedule created while authentication was off has a creator with the admin role but no user name.
             // Anonymous clients have no name either, so they would pass as its creator once authentication is on. Hide
             // it from them.
@@ -179,8 +182,11 @@ extension RESTEndpoint {
     /// Returns the schedule whose id is in the request's path. A schedule that the user may not see is reported as
     /// unknown.
     private func visibleSchedule(_ request: Request, _ context: RoostContext) async throws -> Schedule {
+        // Authenticate first, because the lookup locks the ledger.
+        _ = try principal(request).get()
         let id = String(request.uri.path.dropFirst("/api/v1/schedules/".count)).removingPercentEncoding ?? ""
-        guard let found = try await visibleSchedules(request, context).first(where: { $0.id == id }) else {
+        let candidates = services.schedules().filter { $0.id == id }
+        guard let found = try await visibleSchedules(among: candidates, request, context).first else {
             throw Refusal.scheduleUnknown(id)
         }
         return found
