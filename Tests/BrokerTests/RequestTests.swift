@@ -54,6 +54,26 @@ struct RequestTests {
         return (.set(key, entry), .remove(key))
     }
 
+    @Test("end when a reply is lost, without a search through all responders")
+    func lostReplies() throws {
+        let bench = bench()
+        let responder = respond(bench, 0)
+        for index in UInt32(1)...2_000 { bench.send(.follow("work", responds: true), from: bench.open(index)) }
+        let id = RequestID(origin: TestLedger.origin(2), loop: 0, number: 7)
+        let request = RoutedRequest(
+            id: id, connection: responder.client, session: "s0", topic: topic("work"), user: "bob",
+            timeout: .seconds(30), payload: [49])
+        bench.run { $0.route(PeerMessage.request(request), at: bench.now, into: &$1) }
+        let number = try #require(responder.numbers.first)
+        let part = PeerMessage.reply(id, payload: [49], isLast: false, from: "s0")
+        var effects: [ShardEffect] = []
+        expectNoQuadraticWork {
+            for _ in 0..<50_000 { bench.shard.lost(part, at: bench.now, into: &effects) }
+        }
+        bench.send(reply(number, "2"), from: responder.client)
+        #expect(bench.lines(responder.client).last?.hasPrefix("refused INVALID_MESSAGE") == true)
+    }
+
     @Test("go to a responder, whose replies are passed on until it is done")
     func answers() {
         let bench = bench()

@@ -29,6 +29,8 @@ package struct RequestRouter {
     private var responders: [TopicName: LoadBalancer<Responder>] = [:]
     /// Per-connection state. Only requesters and responders have an entry, because most connections are neither.
     private var clients: [ConnectionID: Client] = [:]
+    /// This loop's responders, by session name. The branches of a connection share one name.
+    private var ownResponders: [String: ConnectionList] = [:]
     /// How many responders this event loop has announced to the cluster, in total and per user.
     private(set) var counts = AnnouncementCounts<ConnectionID>()
 
@@ -390,6 +392,9 @@ package struct RequestRouter {
     ) {
         guard clients[participant.connection]?.registrations[name] == nil else { return }
         clients[participant.connection, default: Client()].registrations[name] = false
+        if clients[participant.connection]?.registrations.count == 1 {
+            ownResponders[participant.session].append(participant.connection)
+        }
         counts.add(to: participant.connection, user: participant.user)
         let address = ConnectionAddress(participant, at: location)
         let entry = PresenceEntry(
@@ -415,6 +420,7 @@ package struct RequestRouter {
             turn.emit(.peerMessage(.unanswered(id, .gone, from: session), to: id.origin.node, loop: id.loop))
             endOpen(number, of: connection, &turn)
         }
+        if clients[connection]?.registrations.count == 1 { ownResponders[session].remove(connection) }
         edit(connection) { $0.registrations[name] = nil }
         turn.emit(.announce([.remove(PresenceKey(.responder, in: name, connection: session))]))
     }
@@ -514,7 +520,7 @@ package struct RequestRouter {
     /// Called when part of a responder's answer was lost. Cancels the request on the responder's side, so that the
     /// requester never gets an answer with a hole in it. The requester gets a timeout instead.
     package mutating func replyLost(_ id: RequestID, from session: String, _ sessions: Sessions, _ turn: inout Turn) {
-        for connection in clients.keys.sorted() {
+        for connection in ownResponders[session] ?? ConnectionList() {
             withdrawn(id, from: connection, session: session, sessions, &turn)
         }
     }
