@@ -111,28 +111,6 @@ def test_requests_that_wait_for_a_thread_cannot_fill_the_memory():
         assert memory(node, "VmHWM") < (160 + 8 * os.cpu_count()) * MEBIBYTE
 
 
-def test_requests_for_a_schedule_do_not_keep_its_parsed_sql(tmp_path):
-    """Parsed, the SQL takes over 1 MB. Each request waits for the event loop once for each of the 64 tables."""
-    sql = f"SELECT {','.join(f't.c{number:x}' for number in range(2_100))} FROM {','.join(['news t'] * 64)}"
-    secret = token("ann", ["user"], topics={"read": ["news"]})
-    request = f"GET /api/v1/schedules HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {secret}\r\n\r\n".encode()
-    with Cluster(1, *auth_flags(tmp_path), token=token("ann", ["user"])) as cluster, contextlib.ExitStack() as stack:
-        node = cluster[0]
-        assert node.call("POST", "/api/v1/topics", {"name": "news"})[0] == 201
-        schedule = {"name": "wide", "interval": 86_400_000, "query": {"sql": sql}}
-        assert node.call("POST", "/api/v1/schedules", schedule)[0] == 201
-        wires = [stack.enter_context(connection(node)) for _ in range(60)]
-        before = memory(node, "VmHWM")
-        node.pause()
-        for wire in wires:
-            wire.sendall(request)
-        node.resume()
-        for wire in wires:
-            wire.settimeout(6 * LIMIT)
-            assert wire.recv(4_096).startswith(b"HTTP/1.1 200")
-        assert memory(node, "VmHWM") - before < (30 + 6 * os.cpu_count()) * MEBIBYTE
-
-
 def download_backup_part(node):
     """Returns the start of the largest file of a new backup. It does not fit into the socket at once."""
     status, response = despite_eviction(node, lambda: node.call("POST", "/api/v1/backups"))

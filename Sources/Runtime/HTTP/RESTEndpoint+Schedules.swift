@@ -125,9 +125,8 @@ extension RESTEndpoint {
         case .publish(let topic, _, _, _):
             return await front(of: context).refusal(of: .write, on: topic, to: principal)
         case .query(let sql, _):
-            // Keep only the tables while waiting for the event loop. A parsed statement can take megabytes.
-            guard let tables = try? SQLStatement(sql).tables else { return .queryWrong("the query cannot be read") }
-            for table in tables {
+            guard let statement = try? SQLStatement(sql) else { return .queryWrong("the query cannot be read") }
+            for table in statement.tables {
                 guard let topic = try? TopicName(table.name) else { return .tableUnknown(table.name) }
                 if await front(of: context).refusal(of: .read, on: topic, to: principal) != nil {
                     return .tableUnknown(table.name)
