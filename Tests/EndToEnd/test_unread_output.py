@@ -13,6 +13,7 @@ from certificates import Authority, needs_openssl
 from cluster import eventually, free_port
 from crowd import evicted, frame, narrow_connection
 from test_allocations import counting_node, needs_compiler
+from test_busy_loop import stopped
 from test_eviction import CONFIGURATION, MEMORY, ROOT, tls_subscriber
 from test_tls import Secure
 from tokens import auth_flags
@@ -96,12 +97,13 @@ def test_unread_responses_to_clients_without_a_token_do_not_exceed_the_limit_by_
     context = secure.authority.context()
     with secure.cluster, contextlib.ExitStack() as stack:
         wires = []
-        for _ in range(250):
+        for _ in range(400):
             with contextlib.suppress(OSError):  # the node may close connections at any time
                 wires.append(stack.enter_context(connect(secure.address, context)))
-        for wire in wires:
-            with contextlib.suppress(OSError):
-                wire.sendall(LARGE * 2 + SMALL * 20 + LARGE * 4)
-        eventually("the node has closed connections", lambda: evicted(secure.node) >= 20)
-        # Resident memory includes the program's code.
-        assert memory(secure.node, "VmHWM") < MEMORY + 80 * MEBIBYTE
+                wires[-1].sendall(SMALL)  # starts HTTP, so that the later requests arrive together
+        with stopped(secure.node):
+            for wire in wires:
+                with contextlib.suppress(OSError):
+                    wire.sendall(LARGE * 8)
+        eventually("the node has closed connections", lambda: evicted(secure.node) >= 200)
+        assert memory(secure.node, "VmHWM") - memory(secure.node, "RssFile") < MEMORY + 32 * MEBIBYTE
