@@ -61,7 +61,7 @@ def test_the_loop_answers_while_many_timers_are_due(node):
     query = {"method": "list-topic", "id": 1, "attributes": {"filter": "+/" * 30 + "none"}}
     listing = masked(0x81, json.dumps(query).encode())
     with ExitStack() as stack:
-        admin, *listers = (stack.enter_context(closing(Wire(node))) for _ in range(201))
+        admin, *listers = (stack.enter_context(closing(Wire(node))) for _ in range(33))
         for start in range(0, len(names), 200):
             admin.write_all(
                 json.dumps({"method": "create-topic", "id": 1, "attributes": {"topicName": name}})
@@ -77,7 +77,8 @@ def test_the_loop_answers_while_many_timers_are_due(node):
             first = len(delays)
             eventually("the loop has answered 9 more pings", lambda: len(delays) >= first + 9)
         median = sorted(seconds for seconds, _ in delays[first : first + 9])[4]
-        assert median < 0.03 + 15 * one_list
+        # The loop checks its sockets after 5 ms of timers. Without that break, a ping would wait for all 32 lists.
+        assert median < 0.015 + 5 * one_list
 
 
 @pytest.fixture
