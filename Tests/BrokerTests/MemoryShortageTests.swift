@@ -33,6 +33,22 @@ struct MemoryShortageTests {
         _ = bench.lines(client)
     }
 
+    /// Opens a connection that consumes the topic `old`.
+    private func openConsumer(window: Int) -> ConnectionID {
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        let reader = bench.open(1)
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: window)
+        let wanted = ConsumerSubscription(.init(filter("old")), guarantee: .atLeastOnce)
+        let commands: [ConsumerCommand] = [.open(options), .subscribe([wanted])]
+        for command in commands {
+            bench.send(.consumer(command), from: reader)
+            bench.runUntilIdle()
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+            bench.runUntilIdle()
+        }
+        return reader
+    }
+
     @Test("evicts a connection whose request took too much memory, and refuses the rest of its batch")
     func evictsAfterLargeStep() {
         memory.areStepsTooLarge = true
@@ -58,17 +74,7 @@ struct MemoryShortageTests {
 
     @Test("lets an evicted consumer acknowledge and close, but sends it nothing more")
     func finishesAfterEviction() {
-        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
-        let reader = bench.open(1)
-        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1)
-        let wanted = ConsumerSubscription(.init(filter("old")), guarantee: .atLeastOnce)
-        let commands: [ConsumerCommand] = [.open(options), .subscribe([wanted])]
-        for command in commands {
-            bench.send(.consumer(command), from: reader)
-            bench.runUntilIdle()
-            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
-            bench.runUntilIdle()
-        }
+        let reader = openConsumer(window: 1)
         for payload in ["7", "8"] { bench.publish("old", payload) }
         bench.deliver()
         bench.runUntilIdle()
@@ -94,17 +100,7 @@ struct MemoryShortageTests {
 
     @Test("lets a consumer wait once the loop has grown too much, and loses no message")
     func postponesConsumers() {
-        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
-        let reader = bench.open(1)
-        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1_000)
-        let wanted = ConsumerSubscription(.init(filter("old")), guarantee: .atLeastOnce)
-        let commands: [ConsumerCommand] = [.open(options), .subscribe([wanted])]
-        for command in commands {
-            bench.send(.consumer(command), from: reader)
-            bench.runUntilIdle()
-            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
-            bench.runUntilIdle()
-        }
+        let reader = openConsumer(window: 1_000)
         _ = bench.lines(reader)
 
         memory.hasAllowance = false
