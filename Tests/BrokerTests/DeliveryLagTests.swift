@@ -120,6 +120,31 @@ struct DeliveryLagTests {
         #expect(received(client) == Array(0..<400))
     }
 
+    @Test("judges a subscriber by a row's headers only if it may read the row", arguments: ["eve", "bob"], ["a", "b"])
+    func privateRows(reader: String, guess: String) {
+        bench.create("rows", kind: .table)
+        let misses = [HeaderCondition](repeating: .header("tag", .contains([98])), count: 20)
+        // The slow tests run only after a right guess.
+        let probe = HeaderCondition.all([.header(guess, .exists), .any(misses)])
+        _ = subscribe(.follow("rows", conditions: [.headers(probe)]), count: 1) { bench.open($0, eve) }
+        // These subscribers overload the loop, but each of them is too cheap to be postponed.
+        _ = subscribe(.follow("rows", conditions: [.event("never")]), count: 40) {
+            bench.open(1 + $0, Principal(user: "user\($0)", roles: ["user"]))
+        }
+        let headers = ["a", "tag"].map { MessageHeader(name: $0, value: [UInt8](repeating: 97, count: 1_024)) }
+        let row = RowDraft(readers: .changed(RowReaders(users: [reader], groups: [])), rights: .all, writer: nil)
+        for number in 0..<400 {
+            let draft = Draft(
+                topic: topic("rows"), event: "create", key: "\(number)", publisher: "bob", source: "s99",
+                messageID: nil, timeToLive: nil, payload: [49], row: row,
+                metadata: MessageMetadata(contentType: .json, headers: headers))
+            _ = bench.ledger.publish([draft])
+        }
+        deliverBacklog()
+        let isSlow = reader == "eve" && guess == "a"
+        #expect(bench.shard.counters[.postponements] == (isSlow ? 1 : 0))
+    }
+
     @Test("serves consumers from the log")
     func consumers() { expectPostponed((0..<20).map(openConsumer)) }
 

@@ -250,16 +250,16 @@ package final class Authorizer {
         of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex,
         _ reportReaders: inout ScheduleReport.Readers?
     ) -> RowVisibility {
-        if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
+        if message.isScheduleReport {
             let principal = context.sessions[sessionIndex].principal
-            if context.access.isAdmin(principal) { return .shown }
+            if context.access.isAdmin(principal) { return .shown(ReadPermit()) }
             let known = reportReaders ?? readers(ofReport: message, publishedAt: item.record.time)
             reportReaders = known
-            return isReportReadable(message, known, by: principal) ? .shown : .hidden
+            return isReportReadable(message, known, by: principal) ? .shown(ReadPermit()) : .hidden
         }
-        guard let row = message.row, let readers = row.readers else { return .shown }
+        guard let row = message.row, let readers = row.readers else { return .shown(ReadPermit()) }
         let principal = context.sessions[sessionIndex].principal
-        if readers.include(principal) || context.access.isAdmin(principal) { return .shown }
+        if readers.include(principal) || context.access.isAdmin(principal) { return .shown(ReadPermit()) }
         return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
     }
 
@@ -318,6 +318,13 @@ package final class Authorizer {
             sequence: item.sequence, record: record.with(.message(end)), replacedReaders: item.replacedReaders)
     }
 
+    /// Like ``ending(_:_:)``, but returns nil if the selectors reject the delete event. They never see the row itself.
+    static func ending(_ item: Sequenced, _ message: Message, ifSelectedBy selectors: [Selector]?) -> Sequenced? {
+        let end = ending(item, message)
+        var selected = SelectedMessage(end.record.message!)
+        return selected.passes(selectors, ReadPermit()) ? end : nil
+    }
+
     /// Returns a copy of `page` with only the messages that the session may read.
     func readable(_ page: TopicPage, rowsOnly: Bool, _ sessionIndex: SessionIndex) -> TopicPage {
         var page = page
@@ -345,16 +352,36 @@ package final class Authorizer {
     }
 }
 
+/// Proof that a subscriber of a topic may read one of its messages. Use it only for that subscriber and message.
+///
+/// Selectors cannot run without a permit. Discarding their result would not be enough: the work that they take depends
+/// on the message, so a client could use it to test guesses about a hidden message.
+package struct ReadPermit {
+    fileprivate init() {}
+
+    /// Returns nil if the message can be hidden from some readers of its topic. Ask the ``Authorizer`` in that case.
+    package init?(ifPublic message: Message) {
+        guard message.row?.readers == nil, !message.isScheduleReport else { return nil }
+    }
+}
+
 /// What a session sees of a new version of a row.
 enum RowVisibility {
-    case shown
+    case shown(ReadPermit)
     /// The session was allowed to read an earlier version of the row, but may not read this version. The client is told
     /// that the row was deleted.
     case ended
     case hidden
+
+    /// Nil unless the session may read the message.
+    var permit: ReadPermit? {
+        if case .shown(let permit) = self { permit } else { nil }
+    }
 }
 
 extension Message {
+    fileprivate var isScheduleReport: Bool { topic.isSystem && topic.text == ScheduleReport.topic }
+
     /// The `source` value of rows that are copied from a database. For other rows, `source` is the id of the session
     /// that wrote them.
     static let databaseSource = "database"

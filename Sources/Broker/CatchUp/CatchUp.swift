@@ -273,14 +273,15 @@ package final class CatchUp {
     /// - Parameter sequence: the subscribers start to catch up once the loop has delivered this record. If they started
     ///   at once, they could be back on live delivery before the topic's next message, and no work would be saved.
     func postponeIndividualFeeds(
-        of topic: TopicIndex, _ postponement: Postponement, judgingBy message: Message, until sequence: UInt64,
+        of topic: TopicIndex, _ postponement: Postponement, judgingBy item: Sequenced, until sequence: UInt64,
         _ turn: inout Turn
     ) {
+        guard let message = item.record.message else { return }
         let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
         let indexes = connections.compactMap { context.sessions.index(of: $0) }
         var selected = SelectedMessage(message)
         let chosen = postponement.select(from: indexes, in: context.sessions) {
-            selected.steps(toCheck: context.sessions[$0].feeds[topic]?.selectors)
+            feeds.steps(toCheck: item, &selected, $0, topic)
         }
         turn.countUpdates(selected.checkingCost)
         guard !chosen.isEmpty else { return }

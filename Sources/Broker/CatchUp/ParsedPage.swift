@@ -24,14 +24,16 @@ struct ParsedPage {
 
     /// Returns the message at `index`; nil if no selector accepts it.
     ///
-    /// Rows and the messages of system topics are always returned, because the caller must check the subscriber's
+    /// Rows and reports about schedules are always returned, because the caller must check the subscriber's
     /// permissions before it applies the selectors.
     mutating func message(at index: Int, unlessRejectedBy selectors: [Selector]) -> SelectedMessage? {
-        guard messages[index]?.message.row == nil, messages[index]?.message.topic.isSystem == false else {
+        guard messages[index]?.message.row == nil,
+            let permit = (messages[index]?.message).flatMap({ ReadPermit(ifPublic: $0) })
+        else {
             return messages[index]
         }
         // Drop the cached selector results, or the cache would grow with each subscriber.
         defer { messages[index]?.forgetResults() }
-        return messages[index]?.passes(selectors) == true ? messages[index] : nil
+        return messages[index]?.passes(selectors, permit) == true ? messages[index] : nil
     }
 }

@@ -19,14 +19,14 @@ package struct LoopView {
     let subscriptions: Subscriptions
     let memberships: GroupMemberships
     let consumers: Consumers
-    /// Whether a message is hidden from a session that has permission to read the topic. For example, a table row can
+    /// Returns nil if a message is hidden from a session that may read the topic. For example, a table row can
     /// be restricted to certain readers.
-    let isHidden: (Sequenced, Message, SessionIndex) -> Bool
+    let readPermit: (Sequenced, Message, SessionIndex) -> ReadPermit?
 
     package init(
         location: ShardLocation, access: AccessPolicy, peers: Peers, sessions: Sessions, topics: Topics,
         subscriptions: Subscriptions, memberships: GroupMemberships, consumers: Consumers,
-        isHidden: @escaping (Sequenced, Message, SessionIndex) -> Bool
+        readPermit: @escaping (Sequenced, Message, SessionIndex) -> ReadPermit?
     ) {
         self.location = location
         self.access = access
@@ -36,7 +36,7 @@ package struct LoopView {
         self.subscriptions = subscriptions
         self.memberships = memberships
         self.consumers = consumers
-        self.isHidden = isHidden
+        self.readPermit = readPermit
     }
 
     func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client { location.client(sessions[sessionIndex]) }
@@ -202,10 +202,10 @@ package struct LoopView {
         if item.isSilent { return (.sent, "it has already received a copy of this message") }
         // Never apply a session's filters to a row that it may not read, even if it gets a delete event instead. The
         // outcome would confirm guesses about the row's value.
-        if isHidden(item, selected.message, sessionIndex) {
+        guard let permit = readPermit(item, selected.message, sessionIndex) else {
             return (.forbidden, "it is not among the row's readers")
         }
-        guard let selectors = feed.selectors, !selected.passes(selectors) else { return (.sent, "") }
+        guard let selectors = feed.selectors, !selected.passes(selectors, permit) else { return (.sent, "") }
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 

@@ -110,7 +110,7 @@ final class Deliverer: RecordDeliverer {
             let checks = deliver(&item, message, topic, &turn)
             if checks >= costlyChecks, next < batch.count || backlog.hasMoreInMailbox {
                 let deliveries = Int(clamping: context.counters[.delivered] - deliveredBefore)
-                limitLag(after: item.sequence, message, topic, checks: checks, deliveries: deliveries, &turn)
+                limitLag(after: item, topic, checks: checks, deliveries: deliveries, &turn)
             }
             if checks > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
@@ -135,17 +135,15 @@ final class Deliverer: RecordDeliverer {
         catchUp.deliveryAdvanced(to: isBehind ? context.topics.deliveredThrough : .max, &turn)
     }
 
-    private func limitLag(
-        after sequence: UInt64, _ message: Message, _ topic: TopicIndex, checks: Int, deliveries: Int,
-        _ turn: inout Turn
-    ) {
+    private func limitLag(after item: Sequenced, _ topic: TopicIndex, checks: Int, deliveries: Int, _ turn: inout Turn)
+    {
         let definition = context.topics[topic].definition
         let shared = context.topics[topic].listedCount - feeds.listedBranches(of: topic).count
-        lag.count(sequence, of: definition, checks: checks, sends: max(0, deliveries - shared), context.ledger)
-        guard let postponement = lag.postponement(sequence, of: definition, checks: checks) else {
+        lag.count(item.sequence, of: definition, checks: checks, sends: max(0, deliveries - shared), context.ledger)
+        guard let postponement = lag.postponement(item.sequence, of: definition, checks: checks) else {
             return
         }
-        catchUp.postponeIndividualFeeds(of: topic, postponement, judgingBy: message, until: lag.overloadEnd, &turn)
+        catchUp.postponeIndividualFeeds(of: topic, postponement, judgingBy: item, until: lag.overloadEnd, &turn)
     }
 
     /// Delivers one message. If the topic numbers its messages, also stores the message's number in `item`.

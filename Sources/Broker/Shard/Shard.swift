@@ -214,7 +214,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         LoopView(
             location: context.location, access: context.access, peers: context.peers, sessions: context.sessions,
             topics: context.topics, subscriptions: context.subscriptions, memberships: groupMembers.memberships,
-            consumers: consumers, isHidden: { !self.authorizer.isReadable($0, $1, $2) })
+            consumers: consumers, readPermit: { self.authorizer.visibility(of: $0, $1, $2).permit })
     }
 
     func announcementCounts(of user: String) -> (total: Int, own: Int) {

@@ -203,14 +203,14 @@ package final class Feeds {
         var isShown = false
         switch sight {
         case .hidden: break
-        case .shown:
-            isShown = selected.passes(receiver.selectors) && !(item.isSnapshot && selected.message.isRowEnd)
+        case .shown(let permit):
+            isShown = selected.passes(receiver.selectors, permit) && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
             // The subscriber is still receiving its snapshot and has not got this row yet. So it needs no delete event.
             guard !item.isSnapshot else { break }
-            item = Authorizer.ending(item, selected.message)
-            var end = SelectedMessage(item.record.message!)
-            isShown = end.passes(receiver.selectors)
+            guard let end = Authorizer.ending(item, selected.message, ifSelectedBy: receiver.selectors) else { break }
+            item = end
+            isShown = true
         }
         guard isShown else {
             let partition = item.record.partition(of: selected.message)
@@ -220,6 +220,14 @@ package final class Feeds {
         receiver.hasSkipped = false
         context.counters[.delivered] += 1
         turn.emit(.notify(receiver.connection, .event(item)))
+    }
+
+    /// How many steps of work it takes to check a message for one subscriber (see ``DeliveryLag``).
+    func steps(
+        toCheck item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex
+    ) -> Int {
+        let sight = authorizer.visibility(of: item, selected.message, sessionIndex, &selected.reportReaders)
+        return selected.steps(toCheck: context.sessions[sessionIndex].feeds[topic]?.selectors, sight.permit)
     }
 
     /// Skips a message between two deliveries to `receiver`. The next delivery first sends the new cursor.

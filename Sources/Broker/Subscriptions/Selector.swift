@@ -208,7 +208,7 @@ package struct SelectedMessage {
     var reportReaders: ScheduleReport.Readers?
     /// How many conditions on fields have been checked.
     package private(set) var checkedFieldCount = 0
-    /// The total number of selectors that were passed to ``passes(_:)``.
+    /// The total number of selectors that were passed to ``passes(_:_:)``.
     private(set) var checkedSelectorCount = 0
     /// The part of ``checkingCost`` that depends only on the size of the selectors.
     private var selectorCost = 0
@@ -224,26 +224,28 @@ package struct SelectedMessage {
         headers = HeaderLookup(message)
     }
 
-    /// The estimated work of all calls to ``passes(_:)`` so far. One unit is the work of delivering one message.
+    /// The estimated work of all calls to ``passes(_:_:)`` so far. One unit is the work of delivering one message.
     var checkingCost: Int { selectorCost + headers.examinedBytes / Self.headerBytesPerDelivery }
 
     /// Checks the message against one subscriber's selectors, and returns how many steps of work that took.
-    /// ``DeliveryLag`` defines a step.
-    mutating func steps(toCheck selectors: [Selector]?) -> Int {
+    /// ``DeliveryLag`` defines a step. Without a permit, the result is an estimate from the selectors alone.
+    mutating func steps(toCheck selectors: [Selector]?, _ permit: ReadPermit?) -> Int {
+        guard let selectors else { return 1 }
+        guard let permit else { return selectors.count + selectors.checkingCost }
         let costBefore = checkingCost
-        _ = passes(selectors)
-        return (selectors?.count ?? 1) + checkingCost - costBefore
+        _ = passes(selectors, permit)
+        return selectors.count + checkingCost - costBefore
     }
 
     /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
-    package mutating func passes(_ selectors: [Selector]?) -> Bool {
+    package mutating func passes(_ selectors: [Selector]?, _: ReadPermit) -> Bool {
         guard let selectors else { return true }
         checkedSelectorCount += selectors.count
         selectorCost += selectors.checkingCost
         return selectors.contains { hasEvent(of: $0) && $0.acceptsHeaders(&headers) && hasFields(of: $0) }
     }
 
-    /// Drops the cached results of ``passes(_:)``, but keeps the parsed payload.
+    /// Drops the cached results of ``passes(_:_:)``, but keeps the parsed payload.
     mutating func forgetResults() { if !results.isEmpty { results = [:] } }
 
     private mutating func hasEvent(of selector: Selector) -> Bool {

@@ -8,6 +8,8 @@ struct SelectedMessageTests {
         topic: topic("news"), generation: 1, offset: 1, event: "update", key: nil, publisher: "", source: "",
         messageID: nil, expiry: nil, payload: Array(#"{"a":1,"b":1,"c":1,"d":1}"#.utf8))
 
+    private var permit: ReadPermit { ReadPermit(ifPublic: message)! }
+
     /// A selector with four fields. The first three match the message.
     private func selector(last: Int, event: String = "update") throws -> Broker.Selector {
         let fields = zip(["a", "b", "c", "d"], [1, 1, 1, last]).map {
@@ -20,7 +22,7 @@ struct SelectedMessageTests {
     func equalFields() throws {
         var selected = SelectedMessage(message)
         for _ in 0..<10 {
-            let results = try [1, 2, 3].map { selected.passes([try selector(last: $0)]) }
+            let results = try [1, 2, 3].map { selected.passes([try selector(last: $0)], permit) }
             #expect(results == [true, false, false])
         }
         #expect(selected.checkedFieldCount == 12)
@@ -29,7 +31,7 @@ struct SelectedMessageTests {
     @Test("still checks the event of a selector whose fields are known to match")
     func otherEvent() throws {
         var selected = SelectedMessage(message)
-        let results = try ["update", "delete"].map { selected.passes([try selector(last: 1, event: $0)]) }
+        let results = try ["update", "delete"].map { selected.passes([try selector(last: 1, event: $0)], permit) }
         #expect(results == [true, false])
     }
 
@@ -49,7 +51,7 @@ struct SelectedMessageTests {
             try Broker.Selector([.headers(.header($0, .isOneOf(HeaderCondition.Candidates([[49]]))))], limit: 1_000)
         }
         for _ in 0..<100 {
-            let results = selectors.map { selected.passes([$0]) }
+            let results = selectors.map { selected.passes([$0], permit) }
             #expect(results == [true, false, true, false, false])
         }
     }
@@ -62,9 +64,9 @@ struct SelectedMessageTests {
         }
         let costs = [4, 256].map { (count: Int) -> Int? in
             var message = makeSelected(headers: (0..<count).map { (name: "tag-\(100 + $0)", value: "") })
-            for _ in 0..<100 { _ = message.passes([selectors[0]]) }
+            for _ in 0..<100 { _ = message.passes([selectors[0]], permit) }
             let counts = selectors.map { [$0] }.compactMap { selector in
-                InstructionCount.ofSecondRun { _ = message.passes(selector) }
+                InstructionCount.ofSecondRun { _ = message.passes(selector, permit) }
             }
             return counts.isEmpty ? nil : counts.sorted()[counts.count / 2]
         }

@@ -29,7 +29,7 @@ struct TraceWatchesTests {
             location: location, access: AccessPolicy(roles: [:]), peers: Peers(), sessions: sessions, topics: Topics(),
             subscriptions: Subscriptions(interestLimit: .seconds(1), loops: location.loops),
             memberships: GroupMemberships(settings: ShardSettings(), location: location), consumers: Consumers(),
-            isHidden: { _, _, _ in false })
+            readPermit: { _, message, _ in ReadPermit(ifPublic: message) })
     }
 
     /// Applies an order of an operator on node 2.
