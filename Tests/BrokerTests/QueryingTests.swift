@@ -37,6 +37,23 @@ struct QueryingTests {
         #expect(bench.queryCalls == ["resume 0"])
     }
 
+    @Test("ends a query of a stream with private rows if a new token may read fewer of them")
+    func mergedStream() {
+        bench.create("merged")
+        let client = bench.open(0, Principal(user: "bob", groups: ["board"], roles: ["user"]))
+        bench.ledger.receiveRow(in: topic("merged"), readers: RowReaders(users: [], groups: ["board"]))
+        bench.deliver()
+        bench.send(query("SELECT * FROM merged"), from: client)
+        bench.send(.authenticate(token: "token"), from: client)
+        let reference = bench.verifications.removeFirst().reference
+        let principal = Principal(user: "bob", roles: ["user"])
+        bench.run { $0.verified(client, reference, .success(principal), at: bench.now, into: &$1) }
+        deliver(0, chunk(0))
+        let lines = bench.lines(client)
+        #expect(lines.contains { $0.hasSuffix("run the query again") })
+        #expect(lines.allSatisfy { !$0.hasPrefix("rows") })
+    }
+
     @Test("knows no topic that the session may not read, and says nothing that tells it from a missing one")
     func access() {
         bench.create("secret", mask: .ownerOnly)

@@ -160,7 +160,7 @@ final class QueryHandler {
             return .tableUnknown(gone.name.text)
         }
         let principal = context.sessions[sessionIndex].principal
-        let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
+        let hidesMessages = query.topics.contains { $0.kind == .table || context.topics[$0.name]?.isRestricted == true }
         guard hidesMessages, !context.access.isAdmin(principal) else { return nil }
         // The session may have replaced its token since the query started, but the query still reads with the old
         // token's rights. So continue only if the new token can read every row that the old one could.

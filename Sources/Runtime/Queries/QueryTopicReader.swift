@@ -85,6 +85,7 @@ final class QueryTopicReader {
         let partition = page.partitions[Int(location.partition)]
         if let record = page.records[location.sequence] {
             guard let message = record.message else { return false }
+            if let viewer, message.row?.readers?.include(viewer) == false { return true }
             batch.append(
                 time: location.time, offset: location.offset, partition: partition, storedSize: location.payloadSize,
                 key: message.key?.utf8, event: message.event.utf8, user: message.publisher.utf8, payload: message.json)
