@@ -154,13 +154,12 @@ def test_a_fan_out_stops_making_copies_in_a_critical_shortage(monkeypatch, tmp_p
     def subscriber(secure, number):
         return graphql_subscriber(secure, number // sharers)
 
-    def encodings():
-        with contextlib.suppress(*DISCONNECTED):  # a node that is short of memory may reset the connection
-            return node.metric("roost_event_encodings_total")
-
-    with crowded_node(tmp_path, subscriber, count) as (node, _), contextlib.closing(Wire(node)) as wire:
+    with crowded_node(tmp_path, subscriber, count) as (node, streams), contextlib.closing(Wire(node)) as wire:
         wire.say("publish", id="large", topicName="large", message="x" * size)
-        assert eventually("the fan-out has ended", encodings) < count // sharers
+        for stream in streams:  # the fan-out has ended when each subscriber is served or closed
+            with contextlib.suppress(*DISCONNECTED):
+                stream.read(1)
+        assert memory(node, "VmHWM") - memory(node, "RssFile") < 2 * MEMORY
 
 
 def test_one_message_cannot_double_the_windows_of_all_consumers(monkeypatch):

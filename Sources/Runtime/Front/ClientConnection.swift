@@ -30,8 +30,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Swift's exclusivity checks are off, because each write would need several of them. Accesses never overlap: no
     /// code calls back into the connection while it is accessing this property.
     @exclusivity(unchecked) var outbound = Outbound(descriptor: nil)
-    /// Output that did not fit into the main queue, `outbound`, because the client is slow. This backlog is sent after
-    /// everything in `outbound`. The connection counts as congested until the backlog is empty.
+    /// Output that waits because the client is slow or the loop is busy. This backlog is sent after everything in
+    /// `outbound`. A congested connection stays congested until the backlog is empty.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested. The node assumes that
     /// the client has not read them.
@@ -249,8 +249,10 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
 
     /// Notifies the broker when the connection becomes congested, and when it has room again.
     func updateCongestion() {
-        guard let connection, stage == .open, transport?.isWritable == isCongested else { return }
-        guard backlog == nil else { return resumeBacklog() }
+        guard let connection, stage == .open, let isWritable = transport?.isWritable else { return }
+        if isWritable { resumeBacklog() }
+        let isBehind = isCongested ? backlog != nil : backlog?.isLong == true
+        guard isCongested != (isBehind || !isWritable) else { return }
         unreadPresenceEvents = 0
         isCongested.toggle()
         if isCongested {

@@ -78,7 +78,7 @@ extension FrontLoop {
         notifyNow(notice, connection)
     }
 
-    /// Writes a notice, or adds it to the backlog of a congested client. Does nothing if the session has ended.
+    /// Writes a notice, or adds it to the client's backlog. Does nothing if the session has ended.
     func notifyNow(_ notice: Notice, _ connection: ConnectionID) {
         guard let client = sessions.owner(of: connection)?.client, client.admit(notice, for: connection) else { return }
         write(notice, to: connection)

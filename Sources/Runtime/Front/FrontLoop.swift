@@ -44,6 +44,9 @@ package final class FrontLoop {
     /// Swift's exclusivity checks are off for this property. That is safe: `FlushQueue` never calls back into other
     /// code, so two accesses cannot overlap.
     @exclusivity(unchecked) var flushQueue = FlushQueue()
+    /// Swift's exclusivity checks are off, as for ``flushQueue``.
+    @exclusivity(unchecked) var outputBudget = OutputBudget()
+    let backlogs: BacklogScheduler
     var spareQueues = SpareQueues()
     let directSender: DirectSender
     let sessionlessChannels = SessionlessChannels()
@@ -110,6 +113,7 @@ package final class FrontLoop {
         directSender = DirectSender(ring: settings.output.sendBatching.wantsRing ? SendRing() : nil)
         pause = LoopPause(on: eventLoop)
         drain = LoopDrain(on: eventLoop)
+        backlogs = BacklogScheduler(pause: pause)
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)

@@ -1,16 +1,19 @@
 import Broker
 import DequeModule
 import Model
+import NIOCore
 
-/// Holds the output for a congested client until the client has read its earlier output.
+/// Holds a client's output until the client has read its earlier output, or until the event loop has time to write it
+/// (``OutputBudget``).
 ///
 /// When a client becomes congested, the broker stops delivering to it. But the broker may already have produced a whole
 /// batch of deliveries (``DeliveryTurn/slice``). Once encoded, that batch could take gigabytes, because some protocols
 /// encode a message once per subscription. So the backlog keeps the messages unencoded, and stores each payload only
 /// once.
 ///
-/// A backlog cannot grow without limit. It holds at most one batch of deliveries. ``entryLimit`` limits the notices
-/// about subscriptions. Replies and presence events have their own limits.
+/// A backlog cannot grow without limit. Once it ``isLong``, the client is congested, and gets at most one more batch of
+/// deliveries. ``entryLimit`` limits the notices about subscriptions. Replies and presence events have their own
+/// limits.
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
@@ -21,18 +24,31 @@ final class Backlog {
     /// larger message is still written whole.
     fileprivate static let bytesPerTurn: UInt64 = 262_144
 
-    fileprivate enum Entry {
+    enum Entry {
         case notice(Notice, session: ConnectionID)
-        case bytes(WireBytes, frames: Int)
+        case bytes(WireBytes, frames: Int, isShared: Bool)
         /// One frame in several buffers. It is written or discarded as a whole.
-        case buffers([WireBytes])
+        case buffers([WireBytes], sharedBytes: Int)
         /// A reply to a request. A closing connection discards the other entries of its backlog, but still sends the
         /// replies.
         case reply(WireBytes, frames: Int)
+
+        /// The approximate size of the entry, given a way to measure encoded output.
+        fileprivate func byteCount(measuring size: (WireBytes) -> Int) -> Int {
+            let own = MemoryLayout<Entry>.stride
+            switch self {
+            case .notice(.event(let item), _): return own + item.record.payloadCount
+            case .notice: return own
+            case .bytes(let bytes, _, _), .reply(let bytes, _): return own + size(bytes)
+            case .buffers(let buffers, _): return buffers.reduce(own) { $0 + size($1) }
+            }
+        }
     }
 
     fileprivate var entries = Deque<Entry>()
     fileprivate var isScheduled = false
+    /// The size of all entries so far before compression, including those that are already written.
+    fileprivate var addedBytes = 0
     private var keepsReplies = true
     /// Whether the loop is writing out the backlog. While this is true, writes go to the socket and are not added to
     /// the backlog again.
@@ -40,25 +56,14 @@ final class Backlog {
 
     /// The approximate size of the waiting output, in bytes. Messages that are shared with other connections count in
     /// full.
-    var byteCount: Int {
-        entries.reduce(entries.count * MemoryLayout<Entry>.stride) { count, entry in
-            switch entry {
-            case .notice(.event(let item), _): count + item.record.payloadCount
-            case .notice: count
-            case .bytes(let bytes, _), .reply(let bytes, _): count + bytes.count
-            case .buffers(let buffers): buffers.reduce(count) { $0 + $1.count }
-            }
-        }
-    }
+    var byteCount: Int { entries.reduce(0) { count, entry in count + entry.byteCount(measuring: { $0.count }) } }
 
-    /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
-    func append(_ bytes: WireBytes, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
-
-    func append(buffers: [WireBytes]) { entries.append(.buffers(buffers)) }
+    /// Whether the client must count as congested, even if its socket has room.
+    var isLong: Bool { addedBytes > Self.threshold }
 
     /// Marks the output that was just added as a reply.
     func markLastAsReply() {
-        guard keepsReplies, !isWriting, case .bytes(let bytes, let frames) = entries.last else { return }
+        guard keepsReplies, !isWriting, case .bytes(let bytes, let frames, _) = entries.last else { return }
         entries[entries.count - 1] = .reply(bytes, frames: frames)
     }
 
@@ -82,9 +87,14 @@ extension ClientConnection {
     ///   is closing.
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
         guard stage == .open else { return false }
-        // A session can outlive its socket. Do not encode messages that nobody can receive.
-        if transport == nil, case .event = notice { return false }
-        guard isCongested, let connection else { return true }
+        if case .event(let item) = notice {
+            // A session can outlive its socket. Do not encode messages that nobody can receive.
+            guard transport != nil else { return false }
+            // Rendering may read the whole payload, even if the result is short.
+            loop.outputBudget.spend(item.record.payloadCount)
+            startBacklogIfLoopIsBusy()
+        }
+        guard isCongested || backlog != nil, let connection else { return true }
         guard backlog?.entries.count ?? 0 < Backlog.entryLimit else {
             close(code: 1008, "too slow: more than \(Backlog.entryLimit) notices are unread")
             return false
@@ -100,10 +110,10 @@ extension ClientConnection {
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
             if backlog == nil { backlog = Backlog() }
             loop.excludeFromBatch(connection)
-            backlog?.entries.append(.notice(notice, session: session))
+            addToBacklog(.notice(notice, session: session))
             return false
         case .presence, .presenceCount, .typing:
-            unreadPresenceEvents += 1
+            if isCongested { unreadPresenceEvents += 1 }
             guard unreadPresenceEvents > Self.unreadPresenceLimit else { return true }
             close(code: 1008, "too slow: more than \(Self.unreadPresenceLimit) presence events are unread")
             return false
@@ -111,30 +121,50 @@ extension ClientConnection {
         }
     }
 
+    /// Makes all further output wait in a backlog if the loop has used up its ``OutputBudget``. The caller must then
+    /// add an entry, which schedules the backlog.
+    @inline(__always)
+    func startBacklogIfLoopIsBusy() {
+        guard loop.outputBudget.isUsedUp, backlog == nil, !isOutputHeld, let connection else { return }
+        backlog = Backlog()
+        loop.directSender.disallow(connection)
+        // Only a flush renews the budget.
+        loop.scheduleFlush()
+    }
+
+    /// Adds output to the end of the backlog, so that it does not overtake the waiting messages.
+    func addToBacklog(_ entry: Backlog.Entry) {
+        guard let backlog else { return }
+        backlog.entries.append(entry)
+        backlog.addedBytes += entry.byteCount(measuring: { $0.uncompressedSize })
+        updateCongestion()
+    }
+
     /// Schedules the next part of the backlog for writing.
     func resumeBacklog() {
         guard let backlog, !backlog.isScheduled else { return }
         backlog.isScheduled = true
-        loop.pause.then { self.writeBacklog() }
+        loop.backlogs.append(self)
     }
 
     /// Empties the backlog of a connection that is closing. Sends the replies in the backlog, but drops the published
     /// messages. The client can get those messages later by resuming from its cursor.
     func discardBacklog() {
-        guard let backlog, let connection else { return }
+        guard let connection else { return }
         // Newer messages for this client may be waiting in a batch that several connections share. Move them into the
         // backlog, so that they are dropped too. If the client received a newer message, its cursor would move past the
-        // dropped messages, and it would never get those.
-        backlog.isWriting = false
+        // dropped messages, and it would never get those. This step can also start a backlog.
+        self.backlog?.isWriting = false
         loop.excludeFromBatch(connection)
+        guard let backlog else { return }
         let entries = backlog.entries
-        // Empty the backlog, but do not set it to nil. A connection that has a backlog counts as congested, and so gets
-        // no further messages.
+        // Empty the backlog, but do not set it to nil. Otherwise, the connection could get further messages.
         (backlog.entries, backlog.isWriting) = ([], true)
         for case .reply(let bytes, let frames) in entries { enqueue(bytes, frames: frames) }
     }
 
-    private func writeBacklog() {
+    /// Writes the next part of the backlog. Writes one entry even if `deadline` has passed.
+    func writeBacklog(until deadline: NIODeadline) {
         guard let backlog, let connection, transport != nil else { return }
         loop.deferringEffects {
             loop.excludeFromBatch(connection)
@@ -145,11 +175,15 @@ extension ClientConnection {
             {
                 switch entry {
                 case .notice(let notice, let session): loop.write(notice, to: session)
-                case .buffers(let buffers): enqueue(buffers: buffers)
-                case .bytes(let bytes, let frames), .reply(let bytes, let frames): enqueue(bytes, frames: frames)
+                case .buffers(let buffers, let sharedBytes): enqueue(buffers: buffers, sharedBytes: sharedBytes)
+                case .bytes(let bytes, let frames, let isShared): enqueue(bytes, frames: frames, isShared: isShared)
+                case .reply(let bytes, let frames): enqueue(bytes, frames: frames)
                 }
+                if NIODeadline.now() >= deadline { break }
             }
             backlog.isWriting = false
+            // Send now, so that encrypting and copying count towards the time limit.
+            if stage == .open, !outbound.queue.isEmpty { sendQueue() }
         }
         backlog.isScheduled = false
         if backlog.entries.isEmpty { self.backlog = nil }

@@ -18,7 +18,8 @@ extension ClientConnection {
     /// Queues bytes that contain `frames` frames. Set `isShared` if other connections get the same buffer.
     func enqueue(_ bytes: WireBytes, frames: Int = 1, isShared: Bool = false) {
         guard stage == .open, let connection, transport != nil else { return }
-        if let backlog, !backlog.isWriting { return backlog.append(bytes, frames: frames) }
+        if isShared, OutputBudget.isLarge(bytes.uncompressedSize, frames: frames) { startBacklogIfLoopIsBusy() }
+        if let backlog, !backlog.isWriting { return addToBacklog(.bytes(bytes, frames: frames, isShared: isShared)) }
         count(bytes.uncompressedSize, frames)
         if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
         outbound.queue.append(bytes.buffer)
@@ -64,7 +65,8 @@ extension ClientConnection {
     /// and that output must not end up in the middle of the frame.
     func enqueue(buffers: [WireBytes], sharedBytes: Int = 0) {
         guard stage == .open, let connection, transport != nil else { return }
-        if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
+        if sharedBytes > 0 { startBacklogIfLoopIsBusy() }
+        if let backlog, !backlog.isWriting { return addToBacklog(.buffers(buffers, sharedBytes: sharedBytes)) }
         count(buffers.reduce(0) { $0 + $1.uncompressedSize }, 1)
         if outbound.queue.isEmpty { loop.directSender.disallow(connection) }
         for bytes in buffers {
@@ -202,5 +204,6 @@ extension ClientConnection {
     private func count(_ bytes: Int, _ frames: Int) {
         loop.counters[.framesSent] += UInt64(frames)
         loop.counters[.bytesSent] += UInt64(bytes)
+        loop.outputBudget.spend(bytes, frames: frames)
     }
 }

@@ -24,7 +24,7 @@ extension FrontLoop {
             } else {
                 for (session, itsForm) in zip(members.connections, members.forms) where itsForm == form {
                     guard let owner = sessions.owner(of: session), let client = owner.client else { continue }
-                    // For a congested client, `admit` may put the message into the backlog instead.
+                    // If the client is congested or the loop is busy, `admit` may postpone the message.
                     if client.admit(.event(item), for: session) { write(&event, to: owner) }
                 }
             }

@@ -72,13 +72,15 @@ extension FrontLoop {
     /// Sends everything that was written in this iteration of the event loop.
     private func flush() {
         flushQueue.flushStarted()
-        encoder.resetCompressionBudget()
+        // Compressing a copy for each of many waiting connections would multiply the wait of the last one.
+        if !backlogs.isBehind { encoder.resetCompressionBudget() }
         // A write to one connection can have side effects, such as an ack to another connection. Defer them until
         // everything is sent. Otherwise, the ack could land in the middle of a partly sent frame.
         deferringEffects {
             while let list = batches.nextOpened() { sendBatch(of: list) }
             // Flushing can add a connection to `flushQueue` again. Leave such new entries for the next flush.
             for _ in 0..<flushQueue.count { flushQueue.removeFirst().flush() }
+            outputBudget = OutputBudget()
             endTurn()
         }
     }
@@ -96,7 +98,10 @@ extension FrontLoop {
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         for form in members.formsInUse {
             guard let frames = batch.bytes(in: form) else { continue }
-            let isAllowed = sendGuard?.allowsBroadcast(of: frames.count * members.connections.count) ?? true
+            let receivers = members.connections.count
+            let hasTime = OutputBudget.allowsBroadcast(
+                of: frames.uncompressedSize, frames: batch.frameCount, to: receivers)
+            let isAllowed = hasTime && (sendGuard?.allowsBroadcast(of: frames.count * receivers) ?? true)
             frames.buffer.withUnsafeReadableBytes { bytes in
                 let result = directSender.send(
                     bytes, to: members, of: list, in: form, isAllowed: isAllowed, batches: &batches)

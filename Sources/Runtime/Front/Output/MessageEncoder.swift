@@ -133,8 +133,7 @@ final class MessageEncoder {
 
     // MARK: Limits
 
-    /// Resets the budget that limits how many bytes the event loop compresses between two flushes. Call it at every
-    /// flush.
+    /// Resets the budget that limits how many bytes the event loop compresses between two flushes.
     func resetCompressionBudget() { compressor.endTick() }
 
     /// Drops the cached bodies of large events.

@@ -1,0 +1,34 @@
+/// Limits the work that an event loop does for the receivers of large messages between two flushes.
+///
+/// A message may have to be rendered, encrypted or copied once for each receiver. When the budget is used up, the
+/// remaining receivers get the message through their ``Backlog``, which the loop writes with breaks.
+///
+/// All sizes are before compression, because compressed sizes must stay secret (see ``WireBytes``).
+struct OutputBudget {
+    /// 32 MiB. Rendering this much takes about 60 ms.
+    private static var bytesPerTick: Int { 32 << 20 }
+    /// How much of one large batch the ``DirectSender`` may copy to sockets: 256 MiB. Copying is cheaper than
+    /// rendering.
+    private static var bytesPerBroadcast: Int { 256 << 20 }
+    /// Smaller messages do not count, because their size adds little to the fixed cost of a receiver.
+    private static var largeBytes: Int { 4_096 }
+
+    private var spentBytes = 0
+
+    var isUsedUp: Bool { spentBytes > Self.bytesPerTick }
+
+    /// Whether frames are large on average, or are more than a batch of small frames can be.
+    static func isLarge(_ byteCount: Int, frames: Int) -> Bool {
+        byteCount >= largeBytes && byteCount >= min(frames * largeBytes, 2 * SharedBatch.byteLimit)
+    }
+
+    /// Whether a batch may go directly to the sockets of all its receivers in one step.
+    static func allowsBroadcast(of byteCount: Int, frames: Int, to receivers: Int) -> Bool {
+        !isLarge(byteCount, frames: frames) || byteCount * receivers <= bytesPerBroadcast
+    }
+
+    /// Counts bytes that the loop reads or writes for one receiver.
+    mutating func spend(_ byteCount: Int, frames: Int = 1) {
+        if Self.isLarge(byteCount, frames: frames) { spentBytes += byteCount }
+    }
+}

@@ -1,0 +1,95 @@
+"""An event loop takes breaks while it sends a large message to many receivers."""
+
+import contextlib
+import json
+import socket
+
+import pytest
+
+from certificates import needs_openssl
+from cluster import eventually
+from crowd import frame, raw
+from loop_probes import loop_cpu_seconds, probed_loops
+from test_eviction import send
+from test_floods import dial
+from test_tls import Secure
+from wire import Wire
+
+COUNT = 400
+LARGE = "x" * 1_000_000
+
+
+def rendered(secure, number):
+    """Subscribes, and returns the socket, its stream, and a function that finds the message in an event."""
+    wire, stream = raw(secure.node, "/graphql/ws", "Sec-WebSocket-Protocol: graphql-transport-ws")
+    send(wire, type="connection_init")
+    frame(stream)
+    query = f'subscription {{ messages(topic: "large") {{ copy{number}: data }} }}'
+    send(wire, type="subscribe", id="1", payload={"query": query})
+    return wire, stream, lambda event: event.get("payload", {}).get("data", {}).get("messages", {}).get(f"copy{number}")
+
+
+def copied(secure, _, **options):
+    wire, stream = raw(secure.node, "/live", **options)
+    send(wire, id=1, method="subscribe", attributes={"topicName": "large"})
+    while json.loads(frame(stream)[1]).get("id") != 1:
+        pass
+    return wire, stream, lambda event: event.get("data")
+
+
+def encrypted(secure, number):
+    def connect(_):
+        wire = dial(secure.address)
+        wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return secure.context.wrap_socket(wire, server_hostname="127.0.0.1")
+
+    return copied(secure, number, dial=connect)
+
+
+@contextlib.contextmanager
+def audience(folder, subscriber, count):
+    """Yields a node, and a function that publishes messages and checks that every subscriber gets them in order."""
+    (folder / "roost.yaml").write_text("loops: 1\nlimits: {ping-seconds: 600, pong-seconds: 1200}\n")
+    secure = Secure(folder, "--config", str(folder / "roost.yaml"))
+    secure.context = secure.authority.context()
+    with secure.cluster, contextlib.ExitStack() as stack:
+        secure.node.call("POST", "/api/v1/topics", {"name": "large"})
+        publisher = stack.enter_context(contextlib.closing(Wire(secure.node)))
+        readers = []
+        for number in range(count):
+            wire, stream, message_of = subscriber(secure, number)
+            stack.enter_context(wire)
+            readers.append((stack.enter_context(stream), message_of))
+        eventually("all have subscribed", lambda: secure.node.metric("roost_subscriptions") == count)
+
+        def broadcast(*messages):
+            for message in messages:
+                publisher.say("publish", topicName="large", message=message)
+            for stream, message_of in readers:
+                for message in messages:
+                    received = None
+                    while received is None:
+                        opcode, payload = frame(stream)[:2]
+                        if opcode & 0x0F != 0x09:  # a ping
+                            received = message_of(json.loads(payload))
+                    is_expected = received == message  # keeps pytest from comparing megabytes for its report
+                    assert is_expected, f"expected {message[:10]}, got {received[:10]}"
+
+        yield secure.node, broadcast
+
+
+@needs_openssl
+@pytest.mark.parametrize("subscriber", [rendered, encrypted])
+def test_a_loop_answers_pings_during_one_large_fan_out(tmp_path, subscriber):
+    with audience(tmp_path, subscriber, COUNT) as (node, broadcast):
+        with probed_loops(node, 1) as delays:
+            total = loop_cpu_seconds(node, lambda: broadcast(LARGE))
+        assert max(delay for delay, _ in delays) < total / 3
+
+
+@needs_openssl
+@pytest.mark.parametrize("subscriber, count, large", [(rendered, 50, 4), (encrypted, 50, 4), (copied, 280, 1)])
+def test_receivers_that_wait_for_their_turn_get_all_messages_in_order(tmp_path, subscriber, count, large):
+    with audience(tmp_path, subscriber, count) as (_, broadcast):
+        broadcast("first", *(f"{number}{text}" for number in range(large) for text in (LARGE, "small")))
+        broadcast("last")
