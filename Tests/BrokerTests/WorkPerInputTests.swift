@@ -166,7 +166,10 @@ private final class Crowd {
     init(isFull: Bool) {
         self.isFull = isFull
         size = isFull ? Self.limits.connections.subscriptions : Self.few
-        bench = Bench(settings: Self.limits)
+        // Every member of the crowd follows the metrics.
+        var roles = AccessPolicy.standard.roles
+        roles["user", default: []].append(Grant([.monitor], on: [.everything]))
+        bench = Bench(settings: Self.limits, access: AccessPolicy(roles: roles))
         bench.keepsNotices = false
         client = bench.open(0)
         filtering = bench.open(1)
@@ -381,9 +384,9 @@ private final class Crowd {
     }
 
     /// Opens another connection.
-    private func newcomer(_ user: String = "alice") -> ConnectionID {
+    private func newcomer(_ user: String = "alice", role: String = "user") -> ConnectionID {
         nextIndex += 1
-        return bench.open(nextIndex, Principal(user: user, roles: ["user"]))
+        return bench.open(nextIndex, Principal(user: user, roles: [role]))
     }
 
     private func count(_ command: Command, from connection: ConnectionID? = nil) -> Int? {
@@ -453,7 +456,9 @@ private final class Crowd {
         case .request: return count(ask)
         case .reply: return reply()
         case .acknowledge: return count(.acknowledge(UInt64(attempt)))
-        case .instruct: return count(.instruct(UserInstruction(user: "nobody", dialect: "Live", payload: [])))
+        case .instruct:
+            let instruction = UserInstruction(user: "nobody", dialect: "Live", payload: [])
+            return count(.instruct(instruction), from: newcomer("root", role: AccessPolicy.admin))
         case .report: return count(.cluster)
         case .followFigures: return count(.followFigures)
         case .trace:
