@@ -196,5 +196,7 @@ final class GroupMemberHandler {
     func expired(_ number: UInt64, of connection: ConnectionID) { memberships.expired(number, of: connection) }
 
     /// Forgets the unacknowledged messages whose dispatching node has stopped or restarted.
-    func forgetDeliveries(ofRunsExcept living: Set<Origin>) { memberships.forgetDeliveries(ofRunsExcept: living) }
+    func forgetDeliveries(ofRunsExcept living: Set<Origin>, _ turn: inout Turn) {
+        memberships.forgetDeliveries(ofRunsExcept: living, &turn)
+    }
 }

@@ -94,8 +94,8 @@ package struct GroupMemberships {
         } else {
             // If the connection is switching from another group on this topic, it can still have unacknowledged
             // messages from that group. Stop tracking them, because the old group redelivers them to other members.
-            clients[connection, default: Client()].work.removeAll(of: topic)
-            clients[existing: connection].groups[topic] = Membership(
+            endDeliveries(in: topic, of: connection, &turn)
+            clients[connection, default: Client()].groups[topic] = Membership(
                 key: key, user: participant.user, announcement: announcement, ackTimeout: ackTimeout)
             if let before { joined.removeMember(of: before.key, user: before.user) }
             joined.addMember(of: key, user: participant.user)
@@ -118,10 +118,8 @@ package struct GroupMemberships {
         guard !clients.isEmpty, let membership = clients[participant.connection]?.groups[topic] else { return }
         joined.removeMember(of: membership.key, user: membership.user)
         counts.remove(from: participant.connection)
-        edit(participant.connection) { client in
-            client.groups[topic] = nil
-            client.work.removeAll(of: topic)
-        }
+        endDeliveries(in: topic, of: participant.connection, &turn)
+        edit(participant.connection) { $0.groups[topic] = nil }
         turn.emit(.announce([.remove(PresenceKey(.groupMember, in: topic, connection: participant.session))]))
     }
 
@@ -215,12 +213,18 @@ package struct GroupMemberships {
 
     /// Forgets the unacknowledged messages whose dispatching node has stopped or restarted. Another node redelivers
     /// these messages.
-    package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
+    package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>, _ turn: inout Turn) {
+        let own = location.origin
         for connection in clients.keys.sorted() {
-            edit(connection) { [location] client in
-                client.work.removeAll { $0.id.origin != location.origin && !living.contains($0.id.origin) }
-            }
+            let lost = clients[connection]?.work.numbers(where: {
+                $0.id.origin != own && !living.contains($0.id.origin)
+            })
+            for number in lost ?? [] { end(number, of: connection, &turn) }
         }
+    }
+
+    private mutating func endDeliveries(in topic: TopicName, of connection: ConnectionID, _ turn: inout Turn) {
+        for number in clients[connection]?.work.numbers(of: topic) ?? [] { end(number, of: connection, &turn) }
     }
 
     private mutating func end(_ number: UInt64, of connection: ConnectionID, _ turn: inout Turn) {

@@ -31,7 +31,9 @@ final class QueueGroupHandler {
     func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }
         writeProgress(groups.recordsToWriteBeforeTakeover(at: turn.now.monotonic), &turn)
-        if let living = groups.takeOver(&context.topics, &turn) { groupMembers.forgetDeliveries(ofRunsExcept: living) }
+        if let living = groups.takeOver(&context.topics, &turn) {
+            groupMembers.forgetDeliveries(ofRunsExcept: living, &turn)
+        }
         writeDeadLetters(&turn)
         writeProgress(groups.recordsToWrite(&context.topics, &turn), &turn)
         context.deliverPending(&turn)

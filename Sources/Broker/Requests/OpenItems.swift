@@ -26,18 +26,13 @@ struct OpenItems<ID: Hashable> {
     /// Returns the numbers of a topic's items, oldest first.
     func numbers(of topic: TopicName) -> [UInt64] { ofTopics[topic]?.sorted() ?? [] }
 
+    /// Returns the numbers of the matching items, in no particular order.
+    func numbers(where matches: (Item) -> Bool) -> [UInt64] { items.compactMap { matches($0.value) ? $0.key : nil } }
+
     mutating func insert(_ item: Item, as number: UInt64) {
         items[number] = item
         numbers[item.id] = number
         ofTopics[item.topic, default: []].insert(number)
-    }
-
-    mutating func removeAll(of topic: TopicName) {
-        for number in numbers(of: topic) { remove(number) }
-    }
-
-    mutating func removeAll(where isGone: (Item) -> Bool) {
-        for (number, item) in items where isGone(item) { remove(number) }
     }
 
     @discardableResult

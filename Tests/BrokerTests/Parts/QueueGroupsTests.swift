@@ -222,7 +222,7 @@ struct GroupMembershipsTests {
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         memberships.activate(in: key.topic, .number(1), heads: nil)
         let (kept, lost) = (memberships.add(groupDelivery(1), &turn), memberships.add(groupDelivery(1, from: 3), &turn))
-        memberships.forgetDeliveries(ofRunsExcept: [TestLedger.origin(2)])
+        memberships.forgetDeliveries(ofRunsExcept: [TestLedger.origin(2)], &turn)
         memberships.acknowledge(lost, .named("1"), Participant(1), &turn)
         memberships.acknowledge(kept, .named("2"), Participant(1), &turn)
         #expect(turn.words.last == "1 acknowledged" && turn.words.count == 4)
