@@ -53,6 +53,7 @@ final class Bench {
 
     init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy = .standard, ledger: TestLedger = TestLedger(),
+        restrictedTopics: [TopicName] = [],
         receiversPerStep: Int = .max, hasMemory: @escaping (Int) -> Bool = { _ in true },
         groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil,
         hasBacklog: @escaping () -> Bool = { false }
@@ -65,7 +66,8 @@ final class Bench {
         shard = Shard(
             settings: settings, access: access, ledger: ledger,
             location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
-            topics: topics, heads: heads, deliveredThrough: ledger.sequence, receiversPerStep: receiversPerStep,
+            topics: topics, heads: heads, restrictedTopics: restrictedTopics, deliveredThrough: ledger.sequence,
+            receiversPerStep: receiversPerStep,
             fence: fence, hasMemory: hasMemory, hasPresenceBacklog: hasBacklog,
             hasControlBacklog: { _ in hasBacklog() },
             groupInboxPositions: groupInboxPositions, growthMeter: growthMeter)

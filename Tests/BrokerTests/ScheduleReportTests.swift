@@ -65,6 +65,18 @@ struct ScheduleReportTests {
         #expect([creator, other].map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [1, 0])
     }
 
+    @Test("is hidden from other users if a stream got its private rows before a restart")
+    func rowsBeforeRestart() {
+        bench.ledger.receiveRow(in: topic("open"), readers: RowReaders(users: ["alice"], groups: []))
+        let restarted = Bench(ledger: bench.ledger, restrictedTopics: [topic("open")])
+        let (creator, other) = (restarted.open(0), restarted.open(1, bob))
+        for client in [creator, other] { restarted.send(.follow("$schedules"), from: client) }
+        restarted.runUntilIdle()
+        restarted.publish("$schedules", #"{"rows_returned":1,"owner":"alice","topics":["open"]}"#)
+        restarted.deliver()
+        #expect([creator, other].map { restarted.lines($0).filter { $0.hasPrefix("event") }.count } == [1, 0])
+    }
+
     @Test(
         "is hidden from other users if it is about another generation of the topic", arguments: [0, 1, 2] as [UInt32])
     func otherGeneration(generation: UInt32) {

@@ -50,6 +50,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     ///   - location: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
     ///   - heads: the last offsets that each topic had when the log ended at `deliveredThrough`.
+    ///   - restrictedTopics: the topics that had private rows at that point.
     ///   - deliveredThrough: a local sequence number. All records up to this number are on disk, and the shard delivers
     ///     only later ones.
     ///   - receiversPerStep: limits how much is delivered at a time (see ``DeliveryBacklog``); unlimited by default. If
@@ -63,7 +64,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
-        deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max, fence: DeliveryFence = DeliveryFence(),
+        restrictedTopics: [TopicName] = [], deliveredThrough: UInt64 = 0, receiversPerStep: Int = .max,
+        fence: DeliveryFence = DeliveryFence(),
         hasMemory: @escaping (Int) -> Bool = { _ in true }, hasPresenceBacklog: @escaping () -> Bool = { false },
         hasControlBacklog: @escaping (ControlTraffic) -> Bool = { _ in false },
         groupInboxPositions: @escaping () -> Range<Int> = { 0..<0 }, growthMeter: (any GrowthMeter)? = nil
@@ -77,6 +79,9 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             settings: settings, access: access, ledger: ledger, location: location, topics: topics, heads: heads,
             deliveredThrough: deliveredThrough, hasMemory: hasMemory, hasPresenceBacklog: hasPresenceBacklog,
             hasControlBacklog: hasControlBacklog, groupInboxPositions: groupInboxPositions, growthMeter: growthMeter)
+        for name in restrictedTopics {
+            if let topic = context.topics.index(of: name) { context.topics[topic].isRestricted = true }
+        }
         consumers = Consumers()
         let topicWork = TopicWork(topicsPerTurn: settings.topics.perTurn)
         authorizer = Authorizer(context: context)

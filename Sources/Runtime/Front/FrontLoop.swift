@@ -136,7 +136,7 @@ package final class FrontLoop {
         ledger = start.ledger
         shard = Shard(
             settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
-            heads: start.heads, deliveredThrough: start.deliveredThrough,
+            heads: start.heads, restrictedTopics: start.restrictedTopics, deliveredThrough: start.deliveredThrough,
             receiversPerStep: DeliveryTurn.receiversPerStep, fence: port.fence,
             hasMemory: { [port] in port.confined?.hasMemory(for: $0) ?? true },
             hasPresenceBacklog: { services.hasPresenceBacklog },

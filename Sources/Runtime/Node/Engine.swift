@@ -66,7 +66,7 @@ package final class Engine: Sendable {
             sequencer: Sequencer(
                 start: SequencerStart(origin: run.origin, recovered: recovered), settings: settings.sequencer),
             loops: settings.loops,
-            clock: { clock().wall }, queues: queues, mailboxLimit: settings.backlogBytes)
+            clock: { clock().wall }, queues: queues, mailboxLimit: settings.backlogBytes, recovered: recovered)
         var diskLogger = logger
         diskLogger[metadataKey: "directory"] = "\(settings.directory)"
         logMonitor = LogMonitor(ledger: ledger, loops: loops, logger: diskLogger)

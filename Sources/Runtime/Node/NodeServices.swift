@@ -161,13 +161,15 @@ package struct LoopStart {
     package let location: ShardLocation
     package let topics: [TopicDefinition]
     package let heads: [TopicName: Cursor]
+    /// The topics that have private rows.
+    package let restrictedTopics: [TopicName]
     package let deliveredThrough: UInt64
     /// Reads the node's last local sequence number, from any thread. See ``DeliveryFence``.
     package let lastSequence: @Sendable () -> UInt64
 
     package init(
         ledger: any Ledger, location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [],
-        heads: [TopicName: Cursor] = [:],
+        heads: [TopicName: Cursor] = [:], restrictedTopics: [TopicName] = [],
         deliveredThrough: UInt64 = 0, lastSequence: @escaping @Sendable () -> UInt64 = { .max }
     ) {
         self.lastSequence = lastSequence
@@ -175,6 +177,7 @@ package struct LoopStart {
         self.location = location
         self.topics = topics
         self.heads = heads
+        self.restrictedTopics = restrictedTopics
         self.deliveredThrough = deliveredThrough
     }
 }

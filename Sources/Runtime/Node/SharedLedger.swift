@@ -44,6 +44,8 @@ package final class SharedLedger: Sendable {
     let origin: Origin
     /// The last local sequence number that was assigned before this process started.
     private let restart: UInt64
+    /// The topics that had private rows when this process started.
+    private let restrictedAtStart: Set<TopicGeneration>
     /// The oldest version of the inter-node wire format that a live member still uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
     /// See ``Ledger/lastTopicChange``. Event loops read it for every input, so it is atomic and needs no lock.
@@ -81,12 +83,17 @@ package final class SharedLedger: Sendable {
     /// - Parameters:
     ///   - queues: the queues that receive every batch of records, in sequence order.
     ///   - mailboxLimit: how many bytes of records may wait for one event loop.
+    ///   - recovered: what the log contained when this process started.
     package init(
         sequencer: Sequencer, loops: Int, clock: @escaping @Sendable () -> WallTime, queues: any RecordQueues,
-        mailboxLimit: Int = LoopMailboxes.defaultLimit
+        mailboxLimit: Int = LoopMailboxes.defaultLimit, recovered: Recovered = Recovered()
     ) {
         origin = sequencer.origin
         restart = sequencer.sequence
+        let restricted: [TopicGeneration: [String: RowHead]] = recovered.rows.filter { table in
+            table.value.values.contains { $0.readers != nil }
+        }
+        restrictedAtStart = Set(restricted.keys)
         state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops, limit: mailboxLimit)))
         self.clock = clock
         self.queues = queues
@@ -203,15 +210,23 @@ package final class SharedLedger: Sendable {
     /// loop, because the returned state already includes them.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
-            _ = state.mailboxes.drain(loop)
+            var restricted = restrictedAtStart
+            for item in state.mailboxes.drain(loop) {
+                guard let message = item.record.message, message.row?.readers != nil else { continue }
+                restricted.insert(TopicGeneration(name: message.topic, generation: message.generation))
+            }
             noteSize(of: state.mailboxes)
             let topics = state.sequencer.registry.liveTopics
             var heads: [TopicName: Cursor] = [:]
             for topic in topics { heads[topic.name] = state.sequencer.heads(of: topic.name) }
+            let restrictedTopics: [TopicName] = topics.compactMap { topic in
+                restricted.contains(TopicGeneration(name: topic.name, generation: topic.generation)) ? topic.name : nil
+            }
             return LoopStart(
                 ledger: LoopLedger(shared: self, loop: loop),
                 location: ShardLocation(origin: origin, loop: loop, loops: loops, restart: restart),
-                topics: topics, heads: heads, deliveredThrough: state.sequencer.sequence,
+                topics: topics, heads: heads, restrictedTopics: restrictedTopics,
+                deliveredThrough: state.sequencer.sequence,
                 lastSequence: { [weak self] in self?.read { $0.sequence } ?? .max })
         }
     }
