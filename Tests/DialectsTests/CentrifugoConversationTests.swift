@@ -112,6 +112,8 @@ struct CentrifugoConversationTests {
         for case .request(let request) in connectSteps {
             _ = conversation.steps(for: .authenticated(Principal(user: "", roles: [])), to: request.reference)
         }
+        #expect(conversation.heldBytes > leastBytes, "a reply must not run the command")
+        _ = conversation.stepsAfterYield()
         #expect(conversation.heldBytes == 0)
     }
 }

@@ -123,7 +123,7 @@ def test_a_websocket_message_with_many_packets_takes_several_turns(node):
         wire.send(Packets().connect(keep_alive=600))
         wire.recv(LIMIT)
         wire.send(packet(0xC0) * 40_000)
-        # The node handles at most 16,384 packets per iteration of its event loop, and sends their responses as one
+        # The node handles at most 16,384 packets per turn on its event loop, and sends their responses as one
         # WebSocket message.
         for count in (16_384, 16_384, 7_232):
             assert wire.recv(LIMIT).count(packet(0xD0)) == count

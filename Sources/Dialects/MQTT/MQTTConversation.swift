@@ -19,10 +19,11 @@ package final class MQTTConversation: Dialect {
     /// How many packets are handled before the event loop serves other connections. The limit is needed because a
     /// single WebSocket message can contain a huge number of packets.
     private static let packetsPerTurn = 16_384
+    /// The same limit in bytes. The first packet of a turn does not count, because most of it may have arrived earlier.
+    private static let bytesPerTurn = 65_536
     /// When a connection closes, the node processes at most this many topic filters from buffered SUBSCRIBE and
     /// UNSUBSCRIBE packets. This bounds the burst of work for the broker: a single packet can carry a thousand filters.
     private static let filtersAtClose = 2_048
-    private static let pauseBetweenTurns: Duration = .milliseconds(1)
 
     private let node: ConversationContext.Node
     private let clock: @Sendable () -> WallTime
@@ -31,8 +32,7 @@ package final class MQTTConversation: Dialect {
     private var encoder = MQTTEncoder(.v311)
     private var keepAlive: MQTTKeepAlive?
     private var isReading = true
-    /// Whether the connection is pausing briefly so that the event loop can serve other connections. The keep-alive
-    /// timer is reused to end the pause.
+    /// Whether the buffered packets are waiting for ``stepsAfterYield()``.
     private var isYielding = false
     private var session: MQTTSession?
 
@@ -77,13 +77,18 @@ package final class MQTTConversation: Dialect {
     }
 
     package func steps(forBinary bytes: [UInt8]) -> [DialectStep]? {
-        runTurn { turn throws(MQTTFailure) in
+        runTurn(mayDecode: true) { turn throws(MQTTFailure) in
             guard decoder.backlog + bytes.count <= decoder.packetLimit * Self.backlogPackets else {
                 throw MQTTFailure(.quotaExceeded, "too many packets are unanswered: wait for answers first")
             }
             keepAlive?.reset()
             decoder.append(bytes)
         }
+    }
+
+    package func stepsAfterYield() -> [DialectStep] {
+        isYielding = false
+        return runTurn(mayDecode: true) { _ throws(MQTTFailure) in keepAlive?.reset() }
     }
 
     package func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep] {
@@ -130,7 +135,6 @@ package final class MQTTConversation: Dialect {
                     .serverUnavailable, "not connected within \(node.mqtt.connectLimit.components.seconds) s")
             }
             if !isReading || isYielding { keepAlive?.reset() }
-            isYielding = false
             try keepAlive?.advance(&turn)
         }
     }
@@ -181,18 +185,24 @@ package final class MQTTConversation: Dialect {
 
     /// Runs `body` to handle one input. Then handles buffered packets until none is left or the next packet has to
     /// wait.
-    private func runTurn(_ body: (inout MQTTTurn) throws(MQTTFailure) -> Void) -> [DialectStep] {
+    ///
+    /// - Parameter mayDecode: whether the event loop has given this call time for the client's input. If not, packets
+    ///   that `body` unblocks wait for ``stepsAfterYield()``.
+    private func runTurn(
+        mayDecode: Bool = false, _ body: (inout MQTTTurn) throws(MQTTFailure) -> Void
+    ) -> [DialectStep] {
         if case .ended = stage { return [] }
+        var isTurnOver = !mayDecode && decoder.backlog > 0 && !acceptsPackets
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             try body(&turn)
-            var handled = 0
-            while decoder.backlog > 0, acceptsPackets, let packet = try decoder.next() {
+            var (handled, backlogAfterFirst) = (0, 0)
+            while mayDecode, !isTurnOver, decoder.backlog > 0, acceptsPackets, let packet = try decoder.next() {
                 try execute(packet, &turn)
                 if case .disconnect = packet { return turn.steps + [.close(code: 1000, reason: "DISCONNECT")] }
                 handled += 1
-                isYielding = handled == Self.packetsPerTurn
-                if isYielding { turn.perform(.wake(after: Self.pauseBetweenTurns)) }
+                if handled == 1 { backlogAfterFirst = decoder.backlog }
+                isTurnOver = handled == Self.packetsPerTurn || backlogAfterFirst - decoder.backlog >= Self.bytesPerTurn
             }
         } catch {
             session?.close(keepsWill: true, &turn)
@@ -201,11 +211,13 @@ package final class MQTTConversation: Dialect {
             return turn.steps + [.close(code: isViolation ? 1002 : 1008, reason: error.sentence)]
         }
         if case .connected = stage { session?.saveIfNeeded(&turn) }
+        let needsTurn = isTurnOver && decoder.backlog > 0 && acceptsPackets
+        if needsTurn { isYielding = true }
         if isReading != (decoder.backlog <= Self.pauseThreshold || acceptsPackets) {
             isReading.toggle()
             turn.perform(.setReading(isReading))
         }
-        return turn.steps
+        return needsTurn ? turn.steps + [.yield] : turn.steps
     }
 
     private var acceptsPackets: Bool {

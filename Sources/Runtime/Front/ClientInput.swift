@@ -146,6 +146,9 @@ package struct ClientInput<Request> {
     /// Like ``hasPostponedRequests``, but ignores a postponed close.
     package var hasQueuedRequests: Bool { !requests.isEmpty }
 
+    /// Whether the connection will close after its postponed requests.
+    var hasPostponedClose: Bool { close != nil }
+
     /// Queues requests behind the postponed ones.
     package mutating func postpone(requests later: [Request]) { requests += later }
 

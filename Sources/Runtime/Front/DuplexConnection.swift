@@ -253,6 +253,20 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if !requests.isEmpty { executeOrQueue(requests, mayPostpone: true) }
     }
 
+    /// Submits requests that a reply has unblocked. They wait for their turn if the event loop has no time left.
+    private func submitInTurn(_ requests: [(connection: ConnectionID, request: Request)]) {
+        let hasRun = loop.input.runIfTimeIsLeft { executeOrQueue(requests, mayPostpone: true) }
+        if !hasRun { postpone(requests.map(Postponed.request)) }
+    }
+
+    /// Queues work behind the postponed requests, and asks for a turn.
+    private func postpone(_ work: [Postponed]) {
+        // If the queue is empty, `arrival` is left over from requests that have already run. Reset it.
+        if !input.hasPostponedRequests { arrival = .max }
+        input.postpone(requests: work)
+        scheduleTurn()
+    }
+
     /// Like a request in a message, this one waits for its turn if the event loop has no time left.
     override func submitFirst(_ request: Request, of connection: ConnectionID, size: Int) {
         let requests = [(connection: connection, request: request)]
@@ -408,6 +422,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         case .sendBinary(let bytes):
             submit(&requests, mayPostpone: true)
             writeReply(.binary, bytes)
+        case .close(1000, _) where input.hasPostponedClose:
+            // The client's close frame has already arrived. Keep the action that answers it.
+            submit(&requests, mayPostpone: true)
         case .close(1000, let reason):
             // The client has ended the session normally, for example with MQTT's DISCONNECT. Its last requests may have
             // to wait for their turn, so close the connection only after they have run.
@@ -429,21 +446,19 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Lets the protocol adapter do the work that it announced with ``DialectStep/yield``. When the event loop runs out
     /// of time, the rest of the work waits in the ``InputScheduler``.
+    ///
+    /// Work that a reply or a notice has unblocked always waits. The loop is then executing effects, so the replies and
+    /// deliveries that the work causes would run after it, where no time limit covers them.
     private func continueDialectWhileTimeIsLeft() {
         var hasWork = true
-        while hasWork, !input.hasPostponedRequests {
+        while hasWork, !loop.isExecuting, !input.hasPostponedRequests {
             guard loop.input.runIfTimeIsLeft({ hasWork = continueDialect() }) else { break }
         }
         if hasWork, stage == .open { postponeDialectWork() }
     }
 
     /// Queues the protocol adapter's remaining work behind the postponed requests.
-    private func postponeDialectWork() {
-        // If the queue is empty, `arrival` is left over from requests that have already run. Reset it.
-        if !input.hasPostponedRequests { arrival = .max }
-        input.postpone(requests: [.step(.yield)])
-        scheduleTurn()
-    }
+    private func postponeDialectWork() { postpone([.step(.yield)]) }
 
     /// Lets the protocol adapter do one piece of its work. Returns whether the caller must ask for another piece.
     private func continueDialect() -> Bool {
@@ -527,13 +542,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             translator.forEachText(of: reply, to: reference) { writeReply(opcode, $0) }
             if let connection, stage == .open {
                 let requests = translator.requestsAfterReply()
-                if !requests.isEmpty { submitDialectRequests(requests.map { (connection, $0) }) }
+                if !requests.isEmpty { submitInTurn(requests.map { (connection, $0) }) }
             }
         } else {
             var requests: [(connection: ConnectionID, request: Request)] = []
             for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            // `requests` now holds the MQTT packets that were waiting for this reply. There can be many, so allow the
-            // event loop to postpone some of them.
             submit(&requests, mayPostpone: true)
         }
         if case .refused(let refusal) = reply, dialect.needsReconnect(after: refusal, of: reference) {

@@ -71,7 +71,8 @@ package final class FrontLoop {
     let shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
-    private var isExecuting = false
+    /// Whether the loop is executing or deferring effects. New effects then run only after the current call returns.
+    private(set) var isExecuting = false
     /// Whether the shard has received input since ``deferringEffects(_:)`` began.
     private var hasDeferredInput = false
     private var turn = DeliveryTurn()

@@ -117,18 +117,26 @@ package final class CentrifugoConversation: Dialect {
 
     package func stepsAfterYield() -> [DialectStep] {
         outbox.startTurn()
-        runBacklog(tokenLimit: 1)
+        runBacklog()
         return outbox.drainSteps()
     }
 
-    /// Runs the queued commands that are ready. Verifies at most `tokenLimit` tokens. If the next command would exceed
-    /// that limit, stops and asks the connection to continue later.
-    private func runBacklog(tokenLimit: Int = 0) {
+    /// Asks for a turn on the event loop if a queued command is ready. An event stream takes no turns, because its
+    /// client cannot send commands.
+    private func scheduleBacklog() {
+        guard outbox.format != .eventStream else { return runBacklog() }
+        guard case .connected = stage, !outbox.isClosed else { return }
+        if backlog.next(isSettled: isSettled) != nil { outbox.waitForTurn() }
+    }
+
+    /// Runs the queued commands that are ready. Stops before the second command with a token, and asks the connection
+    /// to continue later.
+    private func runBacklog() {
         guard case .connected = stage, !outbox.isWaitingForTurn else { return }
         var tokenCount = 0
         while !outbox.isClosed, let (command, topic) = backlog.next(isSettled: isSettled) {
             if command.hasToken { tokenCount += 1 }
-            guard tokenCount <= tokenLimit else { return outbox.waitForTurn() }
+            guard tokenCount <= 1 else { return outbox.waitForTurn() }
             backlog.removeFirst(waitingFor: topic)
             run(command)
         }
@@ -170,11 +178,11 @@ package final class CentrifugoConversation: Dialect {
     /// Whether the client's subscription to the topic is live. Also true if there is no such subscription.
     private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
 
-    /// Once the subscription to `topic` is set up, runs the commands that were waiting for it.
+    /// Once the subscription to `topic` is set up, schedules the commands that were waiting for it.
     private func resume(after topic: TopicName) {
         answerConnectIfReady()
         backlog.release(topic)
-        runBacklog()
+        scheduleBacklog()
     }
 
     private func endIfExpired(_ topic: TopicName) {
@@ -284,7 +292,7 @@ package final class CentrifugoConversation: Dialect {
         outbox.reply(.field("connect", 5, .message(sessionFields + fields)), to: id)
         outbox.wake(after: interval)
         subscriptions.startAll(&outbox)
-        runBacklog()
+        scheduleBacklog()
     }
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
