@@ -54,9 +54,9 @@ extension Message {
     package var headersJSON: [UInt8]? {
         guard headers.contains(where: { !$0.isReserved }) else { return nil }
         var writer = JSONWriter()
-        var names: Set<[UInt8]> = []
+        var names: Set<HeaderLookup.Name> = []
         writer.beginObject()
-        for header in headers where !header.isReserved && names.insert(Array(header.name.utf8)).inserted {
+        for header in headers where !header.isReserved && names.insert(HeaderLookup.Name(text: header.name)).inserted {
             writer.key(header.name)
             writer.string(String(decoding: header.value, as: UTF8.self))
         }

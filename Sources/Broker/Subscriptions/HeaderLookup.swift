@@ -15,7 +15,7 @@ struct HeaderLookup {
     private(set) var examinedBytes = 0
 
     /// A name that is hashed and compared as bytes, like in ``MessageHeader/isNamed(_:)``.
-    private struct Name: Hashable {
+    struct Name: Hashable {
         let text: String
 
         func hash(into hasher: inout Hasher) {
