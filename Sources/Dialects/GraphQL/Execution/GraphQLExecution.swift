@@ -126,14 +126,12 @@ struct GraphQLExecution: Sendable {
         var members: [(key: String, value: Node)] = []
         var propagatesNull = false
         let groups = plan.collection.groups(of: sets, on: typeName, visits: &visits)
-        if visits > plan.limits.visits {
-            excess = GraphQLError(
-                "the response needs more than \(plan.limits.visits) fields; request fewer fields or shorter lists",
-                code: "RESULT_TOO_LARGE")
-        }
+        checkVisits()
         for group in groups where excess == nil {
             addBytes(group.key.utf8.count + 4)
             guard let field = RoostSchema.field(group.first.name, of: type) else { continue }
+            visits += object.inputBytes(of: field.name) / GraphQLLimits.inputBytesPerVisit
+            checkVisits()
             // Do not stop at an error, because all fields of a mutation must be executed.
             do throws(NullPropagation) {
                 members.append((group.key, try value(of: group, field, from: object, typeName, at: path)))
@@ -143,6 +141,14 @@ struct GraphQLExecution: Sendable {
         }
         if propagatesNull { throw NullPropagation() }
         return .object(members)
+    }
+
+    private mutating func checkVisits() {
+        if visits > plan.limits.visits {
+            excess = GraphQLError(
+                "the response needs more than \(plan.limits.visits) fields; request fewer fields or shorter lists",
+                code: "RESULT_TOO_LARGE")
+        }
     }
 
     private mutating func addBytes(_ count: Int) {

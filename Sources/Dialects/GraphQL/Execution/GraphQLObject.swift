@@ -97,6 +97,13 @@ extension GraphQLObject {
         }
     }
 
+    /// How many bytes the node reads to resolve a field whose value can be much shorter than its input. It is 0 for
+    /// other fields, because the size limit of the response bounds their cost.
+    func inputBytes(of field: String) -> Int {
+        guard case .message(let item) = self, field == "headers" else { return 0 }
+        return item.record.message?.metadata?.headerMemorySize ?? 0
+    }
+
     static func unknown(_ field: String) -> Never {
         preconditionFailure("the field \"\(field)\" has no value")
     }

@@ -15,6 +15,9 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// ignores repeated fields, skipped fields and the items of introspection lists.
     var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
 
+    /// Reading this many bytes for a field counts as one of the ``visits``. That is enough to read all replies to a
+    /// request (16 MiB) once.
+    static let inputBytesPerVisit = 256
     /// The maximum length of a name or an alias.
     static let nameBytes = 255
     /// The maximum size of a request's arguments. Variables and fragments count each time they are used.
