@@ -40,7 +40,7 @@ struct MQTTDeliveries {
 
     private mutating func split(_ delivery: ConsumerDelivery, at now: WallTime, _ encoder: MQTTEncoder) -> EventParts? {
         guard let message = delivery.item.record.message else { return nil }
-        let head = encode(delivery, encoder.version, at: now, omitsHeaders: true) { encoder.head(of: $0, for: message) }
+        let head = encode(delivery, encoder, at: now, omitsHeaders: true) { encoder.head(of: $0, for: message) }
         return head.map { EventParts(delivery.item, head: $0, body: .mqttBody(encoder.version)) }
     }
 
@@ -86,7 +86,7 @@ struct MQTTDeliveries {
             guard let parts = split(delivery, at: now, encoder) else { return false }
             return turn.send(parts.head + parts.body.encode(parts.item))
         }
-        let packet = encode(delivery, encoder.version, at: now, omitsHeaders: false) { packet in
+        let packet = encode(delivery, encoder, at: now, omitsHeaders: false) { packet in
             let bytes = encoder.publish(packet)
             return bytes.count <= encoder.packetLimit ? bytes : nil
         }
@@ -97,12 +97,16 @@ struct MQTTDeliveries {
     ///
     /// - Parameter bytes: encodes a packet; returns nil if the packet is too large.
     private mutating func encode(
-        _ delivery: ConsumerDelivery, _ version: MQTTVersion, at now: WallTime, omitsHeaders: Bool,
+        _ delivery: ConsumerDelivery, _ encoder: MQTTEncoder, at now: WallTime, omitsHeaders: Bool,
         with bytes: (MQTTPacket.Publish) -> [UInt8]?
     ) -> [UInt8]? {
         let isFromStore = !delivery.tag.isEmpty
-        guard let message = isFromStore ? RetainedMessage(row: delivery.item)?.message : delivery.item.record.message,
-            var packet = MQTTPacket.Publish(message, version, at: now, omitsHeaders: omitsHeaders)
+        guard let message = isFromStore ? RetainedMessage(row: delivery.item)?.message : delivery.item.record.message
+        else { return nil }
+        let known = aliases[message.topic]
+        guard
+            var packet = MQTTPacket.Publish(
+                message, for: encoder, at: now, omitsHeaders: omitsHeaders, hasAlias: known != nil)
         else { return nil }
         (packet.qos, packet.id) = (MQTTQoS(delivery.guarantee), delivery.number)
         packet.isDuplicate = delivery.isRedelivery && packet.qos > .atMostOnce
@@ -114,7 +118,6 @@ struct MQTTDeliveries {
                 packet.isRetained = true
             }
         }
-        let known = aliases[message.topic]
         if known != nil || aliases.count < aliasCount {
             let alias = known ?? aliases.count + 1
             var aliased = packet
@@ -125,6 +128,7 @@ struct MQTTDeliveries {
                 return encoded
             }
         }
-        return bytes(packet)
+        // A very short name can fit where an alias does not.
+        return packet.topic.isEmpty ? nil : bytes(packet)
     }
 }

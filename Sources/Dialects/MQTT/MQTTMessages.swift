@@ -52,17 +52,31 @@ extension Command.Publish {
 }
 
 extension MQTTPacket.Publish {
-    /// Translates a message for a subscriber, at QoS 0. Returns nil if MQTT cannot express the topic's name.
+    /// Translates a message for a subscriber, at QoS 0. Returns nil if MQTT cannot express the topic's name, or if the
+    /// message is clearly too large for the subscriber. The caller must still check the size of the encoded packet.
     ///
-    /// - Parameter omitsHeaders: whether to leave out the properties that come from the message's headers. Set it if
-    ///   ``EventEncoding/mqttBody(_:)`` supplies them.
-    init?(_ message: Message, _ version: MQTTVersion, at now: WallTime, omitsHeaders: Bool = false) {
-        let original = message.header(MQTTHeader.name) ?? Array(message.topic.unescaped.utf8)
-        // Other protocols allow topic names that are invalid in MQTT. Deliver such a name in its escaped form.
-        let name = String(mqtt: original).flatMap { $0.hasMQTTWildcard ? nil : $0 }
-        guard let name = name ?? String(mqtt: message.topic.text.utf8) else { return nil }
+    /// - Parameters:
+    ///   - omitsHeaders: whether to leave out the properties that come from the message's headers. Set it if
+    ///     ``EventEncoding/mqttBody(_:)`` supplies them.
+    ///   - hasAlias: whether the subscriber knows an alias for the topic. If so, a long name is left empty.
+    init?(
+        _ message: Message, for encoder: MQTTEncoder, at now: WallTime, omitsHeaders: Bool = false,
+        hasAlias: Bool = false
+    ) {
+        let fullName = message.header(MQTTHeader.name)
+        // Only MQTT clients can publish very long names. Those were validated on arrival, which is slow.
+        var longName: [UInt8]? = fullName != nil && message.header(MQTTHeader.qos) != nil ? fullName : nil
+        if hasAlias, longName != nil { longName = [] }
+        // A packet that is dropped causes no backpressure, so it must not cost much.
+        if message.size > encoder.packetLimit {
+            let propertyBytes = encoder.version == .v5 ? message.sharedMQTTPropertyBytes : 0
+            let nameBytes = longName?.count ?? 0
+            guard nameBytes + propertyBytes + message.payload.count <= encoder.packetLimit else { return nil }
+        }
+        let decoded: String? = longName.map { String(decoding: $0, as: UTF8.self) }
+        guard let name = decoded ?? message.mqttName(from: fullName), name.utf8.count <= UInt16.max else { return nil }
         self.init(topic: name, payload: message.payload)
-        guard version == .v5 else { return }
+        guard encoder.version == .v5 else { return }
         if !omitsHeaders { properties.appendForwarded(of: message) }
         if let expiry = message.expiry {
             let milliseconds = max(expiry, now).milliseconds &- now.milliseconds
@@ -98,6 +112,16 @@ extension MQTTProperties {
 }
 
 extension Message {
+    /// Validates and returns the topic's name; nil if MQTT cannot express it.
+    ///
+    /// - Parameter fullName: the header ``MQTTHeader/name``, if the message has it.
+    fileprivate func mqttName(from fullName: [UInt8]?) -> String? {
+        let original = fullName ?? Array(topic.unescaped.utf8)
+        // Other protocols allow topic names that are invalid in MQTT. Deliver such a name in its escaped form.
+        let name = String(mqtt: original).flatMap { $0.hasMQTTWildcard ? nil : $0 }
+        return name ?? String(mqtt: topic.text.utf8)
+    }
+
     /// The encoded MQTT 5 properties that come from the message's headers. They are the same for all subscribers.
     fileprivate var sharedMQTTProperties: [UInt8] {
         var properties = MQTTProperties()
@@ -115,8 +139,9 @@ extension EventEncoding {
     /// same MQTT version share the encoded bytes.
     static func mqtt(_ version: MQTTVersion) -> EventEncoding {
         EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
-            let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }
-            return packet.map(MQTTEncoder(version).publish) ?? []
+            let encoder = MQTTEncoder(version)
+            let packet = item.record.message.flatMap { MQTTPacket.Publish($0, for: encoder, at: item.record.time.wall) }
+            return packet.map(encoder.publish) ?? []
         }
     }
 

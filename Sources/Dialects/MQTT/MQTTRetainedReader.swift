@@ -46,7 +46,7 @@ struct MQTTRetainedReader {
                 let (qos, tag) = (min(published ?? .exactlyOnce, subscription.options.qos), subscription.options.stored)
                 turn.request(.consumer(.enqueue(retained.row, qos.guarantee, tag: tag)), for: .retained)
                 enqueued += 1
-            } else if var packet = MQTTPacket.Publish(retained.message, turn.encoder.version, at: now) {
+            } else if var packet = MQTTPacket.Publish(retained.message, for: turn.encoder, at: now) {
                 packet.isRetained = true
                 turn.send(turn.encoder.publish(packet))
             }

@@ -92,7 +92,7 @@ struct MQTTSession {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
-                let packet = MQTTPacket.Publish(message, encoder.version, at: clock(), omitsHeaders: true),
+                let packet = MQTTPacket.Publish(message, for: encoder, at: clock(), omitsHeaders: true),
                 let head = encoder.head(of: packet, for: message)
             else { return nil }
             return EventParts(item, head: head, body: .mqttBody(encoder.version))
@@ -107,7 +107,7 @@ struct MQTTSession {
         switch notice {
         case .event(let item):
             guard let message = item.record.message,
-                let packet = MQTTPacket.Publish(message, turn.encoder.version, at: clock())
+                let packet = MQTTPacket.Publish(message, for: turn.encoder, at: clock())
             else { return }
             turn.send(turn.encoder.publish(packet))
         case .consumer(.delivery(let delivery)):
