@@ -536,7 +536,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override func reply(_ reply: Reply, to reference: RequestReference) {
         releaseOutput()
-        if case .subscribed = reply { backlog?.stopKeepingReplies() }
+        if case .subscribed = reply, let connection {
+            // Leave the batch first, because that can start a backlog.
+            loop.excludeFromBatch(connection)
+            backlog?.stopKeepingReplies()
+        }
         let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
         if let translator {
             translator.forEachText(of: reply, to: reference) { writeReply(opcode, $0) }
