@@ -47,8 +47,8 @@ final class Backlog {
 
     fileprivate var entries = Deque<Entry>()
     fileprivate var isScheduled = false
-    /// The size of all entries so far before compression, including those that are already written.
-    fileprivate var addedBytes = 0
+    /// The size of the waiting entries before compression.
+    fileprivate var waitingBytes = 0
     private var keepsReplies = true
     /// Whether the loop is writing out the backlog. While this is true, writes go to the socket and are not added to
     /// the backlog again.
@@ -59,7 +59,7 @@ final class Backlog {
     var byteCount: Int { entries.reduce(0) { count, entry in count + entry.byteCount(measuring: { $0.count }) } }
 
     /// Whether the client must count as congested, even if its socket has room.
-    var isLong: Bool { addedBytes > Self.threshold }
+    var isLong: Bool { waitingBytes > Self.threshold }
 
     /// Marks the output that was just added as a reply.
     func markLastAsReply() {
@@ -136,7 +136,7 @@ extension ClientConnection {
     func addToBacklog(_ entry: Backlog.Entry) {
         guard let backlog else { return }
         backlog.entries.append(entry)
-        backlog.addedBytes += entry.byteCount(measuring: { $0.uncompressedSize })
+        backlog.waitingBytes += entry.byteCount(measuring: { $0.uncompressedSize })
         updateCongestion()
     }
 
@@ -159,7 +159,7 @@ extension ClientConnection {
         guard let backlog else { return }
         let entries = backlog.entries
         // Empty the backlog, but do not set it to nil. Otherwise, the connection could get further messages.
-        (backlog.entries, backlog.isWriting) = ([], true)
+        (backlog.entries, backlog.waitingBytes, backlog.isWriting) = ([], 0, true)
         for case .reply(let bytes, let frames) in entries { enqueue(bytes, frames: frames) }
     }
 
@@ -173,6 +173,7 @@ extension ClientConnection {
             while stage == .open, transport != nil, loop.counters[.bytesSent] < end,
                 let entry = backlog.entries.popFirst()
             {
+                backlog.waitingBytes -= entry.byteCount(measuring: { $0.uncompressedSize })
                 switch entry {
                 case .notice(let notice, let session): loop.write(notice, to: session)
                 case .buffers(let buffers, let sharedBytes): enqueue(buffers: buffers, sharedBytes: sharedBytes)
