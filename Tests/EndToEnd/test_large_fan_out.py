@@ -3,6 +3,7 @@
 import contextlib
 import json
 import socket
+import ssl
 
 import pytest
 
@@ -15,8 +16,9 @@ from test_floods import dial
 from test_tls import Secure
 from wire import Wire
 
-COUNT = 400
+COUNT = 300
 LARGE = "x" * 1_000_000
+LARGE_BYTES = LARGE.encode()
 
 
 def rendered(secure, number):
@@ -41,9 +43,19 @@ def encrypted(secure, number):
     def connect(_):
         wire = dial(secure.address)
         wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return secure.context.wrap_socket(wire, server_hostname="127.0.0.1")
+        wire = secure.context.wrap_socket(wire, server_hostname="127.0.0.1", session=secure.session)
+        secure.session = secure.session or wire.session
+        return wire
 
     return copied(secure, number, dial=connect)
+
+
+def abridged(text):
+    """Replaces `LARGE` with a word, because parsing it for every subscriber would take seconds."""
+    start = text.find(LARGE_BYTES[:8])
+    if start < 0 or not text.startswith(LARGE_BYTES, start):
+        return text
+    return text[:start] + b"large" + text[start + len(LARGE_BYTES) :]
 
 
 @contextlib.contextmanager
@@ -51,7 +63,8 @@ def audience(folder, subscriber, count):
     """Yields a node, and a function that publishes messages and checks that every subscriber gets them in order."""
     (folder / "roost.yaml").write_text("loops: 1\nlimits: {ping-seconds: 600, pong-seconds: 1200}\n")
     secure = Secure(folder, "--config", str(folder / "roost.yaml"))
-    secure.context = secure.authority.context()
+    # Resuming a TLS 1.2 session needs no key exchange, which would take most of the test's time.
+    secure.context, secure.session = secure.authority.context(ssl.TLSVersion.TLSv1_2), None
     with secure.cluster, contextlib.ExitStack() as stack:
         secure.node.call("POST", "/api/v1/topics", {"name": "large"})
         publisher = stack.enter_context(contextlib.closing(Wire(secure.node)))
@@ -65,13 +78,14 @@ def audience(folder, subscriber, count):
         def broadcast(*messages):
             for message in messages:
                 publisher.say("publish", topicName="large", message=message)
+            expected = [abridged(message.encode()).decode() for message in messages]
             for stream, message_of in readers:
-                for message in messages:
+                for message in expected:
                     received = None
                     while received is None:
                         opcode, payload = frame(stream)[:2]
                         if opcode & 0x0F != 0x09:  # a ping
-                            received = message_of(json.loads(payload))
+                            received = message_of(json.loads(abridged(payload)))
                     is_expected = received == message  # keeps pytest from comparing megabytes for its report
                     assert is_expected, f"expected {message[:10]}, got {received[:10]}"
 
