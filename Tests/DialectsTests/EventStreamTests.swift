@@ -105,11 +105,11 @@ struct EventStreamTests {
         #expect(alone.encode(.event(item)).map(text) == body + ending)
     }
 
-    @Test("splits a message with line breaks into several data lines")
+    @Test("keeps a message with line breaks on one data line")
     func lines() throws {
         let some = try stream().get()
         let lines = text(some.encoding.encode(message("{\n\"a\":\r\n1,\r\"b\":2}"))).split(separator: "\n")
-        #expect(lines.allSatisfy { $0.hasPrefix("data: ") } && lines.count == 4)
+        #expect(lines.allSatisfy { $0.hasPrefix("data: ") } && lines.count == 1 && !lines[0].contains("\r"))
         let joined = lines.map { $0.dropFirst(6) }.joined(separator: "\n")
         #expect(try JSONView(parsing: Array(joined.utf8))["data"]?["b"]?.integer == 2)
     }

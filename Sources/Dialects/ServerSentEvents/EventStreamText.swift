@@ -4,27 +4,16 @@ import Model
 
 /// Encodes the lines of an event stream.
 enum EventStreamText {
-    /// Formats text as `data:` lines. The caller must end the event with an empty line.
+    /// Formats JSON as one `data:` line. The caller must end the event with an empty line.
     static func data(_ text: [UInt8]) -> [UInt8] {
-        var lines: [UInt8] = []
-        lines.reserveCapacity(text.count + 8)
-        lines += prefix
-        var index = 0
-        while index < text.count {
-            let byte = text[index]
-            index += 1
-            guard byte == 0x0A || byte == 0x0D else {
-                lines.append(byte)
-                continue
-            }
-            // Replace the line break with a new `data:` line. The JSON value stays the same, because raw line breaks
-            // cannot occur inside JSON strings.
-            if byte == 0x0D, index < text.count, text[index] == 0x0A { index += 1 }
-            lines.append(0x0A)
-            lines += prefix
-        }
-        lines.append(0x0A)
-        return lines
+        var line: [UInt8] = []
+        line.reserveCapacity(text.count + 8)
+        line += prefix
+        // Replace line breaks with spaces. The value stays the same, because JSON strings contain no raw line breaks.
+        // A new `data:` line for each break could make the event seven times as large.
+        for byte in text { line.append(byte == 0x0A || byte == 0x0D ? 0x20 : byte) }
+        line.append(0x0A)
+        return line
     }
 
     /// Returns a complete event without an id.
