@@ -33,6 +33,8 @@ package struct BufferGuard {
     /// While the memory stays at the critical level, no step of work may take this many bytes, even between two
     /// emergencies. Smaller steps are allowed then, so that clients can still read from a node that is full of topics.
     private static let hugeStepBytes = 2 << 20
+    /// See ``allowsSharedCopies``: 8 MiB.
+    private static let sharedCopyLimit = 8 << 20
 
     private let heapInUse: () -> Int
     private var nextHeapMeasurement = MonotonicTime.zero
@@ -52,6 +54,12 @@ package struct BufferGuard {
     package private(set) var isCritical = false
     /// The memory in use at the last measurement, in bytes.
     private(set) var lastUsed = 0
+    /// The size of the large messages that the loop has encoded during this critical shortage, before compression.
+    private var sharedCopyBytes = 0
+
+    /// Whether output that connections share may wait for slow clients. A critical shortage allows only a few such
+    /// copies, because every topic and format needs another one, and each may have just one receiver.
+    var allowsSharedCopies: Bool { sharedCopyBytes <= Self.sharedCopyLimit }
 
     /// Whether the memory in use was above ``MemoryEmergency/ceiling`` at the last measurement. Unlike an emergency,
     /// this state has no time limit, so a patient client cannot wait for its end. Meanwhile, the guard repeats the
@@ -87,9 +95,13 @@ package struct BufferGuard {
             if isNew || (isAboveCeiling && now() < extensionEnd) { emergencyEnd = now() + Self.emergencyLength }
             if used <= emergency.threshold { emergencyEnd = .zero }
             isCritical = used > emergency.criticalLevel || isAboveCeiling
+            if !isCritical || now() >= emergencyEnd { sharedCopyBytes = 0 }
         }
         return emergencyEnd > .zero && now() < emergencyEnd
     }
+
+    /// Counts a large message that the loop has encoded for any number of receivers.
+    mutating func countSharedCopy(_ bytes: WireBytes) { if isCritical { sharedCopyBytes += bytes.uncompressedSize } }
 
     /// Returns whether a connection may keep the `byteCount` bytes that one large step of its work took. The answer is
     /// based on the last measurement.

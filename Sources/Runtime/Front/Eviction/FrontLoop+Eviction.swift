@@ -109,10 +109,11 @@ extension FrontLoop {
     /// output is unsent. The client is not told why, because its socket is full. Call this after writing to the
     /// client's channel. In a critical shortage, any unsent byte is too much, because it keeps its whole buffer alive.
     ///
-    /// - Parameter isShared: whether other connections hold the same bytes. If so, closing this one would free nothing.
+    /// - Parameter isShared: whether other connections may hold the same bytes, so that closing this one might free
+    ///   nothing. Such output is exempt while the guard ``BufferGuard/allowsSharedCopies``.
     func checkMemory(afterWriting byteCount: Int, isShared: Bool, to client: ClientConnection) {
-        guard isInEmergency(afterBuffering: byteCount), !isShared, case .channel(let context) = client.transport
-        else { return }
+        guard isInEmergency(afterBuffering: byteCount), case .channel(let context) = client.transport else { return }
+        if isShared, bufferGuard?.allowsSharedCopies == true { return }
         resetIfOutputWaits(in: context.channel, of: client)
     }
 
@@ -181,7 +182,9 @@ extension FrontLoop {
             if let connection = client.connection { evictSoon(connection) }
             return nil
         }
-        return (encoder.encodeBody(of: parts, window: window, counting: &counters), 0)
+        let body = encoder.encodeBody(of: parts, window: window, counting: &counters)
+        bufferGuard?.countSharedCopy(body.bytes)
+        return (body, 0)
     }
 
     /// Resets a connection if socket buffers fill the node's memory (see ``SendGuard``), and its socket holds output.

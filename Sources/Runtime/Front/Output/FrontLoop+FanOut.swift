@@ -16,6 +16,7 @@ extension FrontLoop {
         let batch = batch(for: members, of: list)
         for form in members.formsInUse {
             var event = encoder.encode(item, in: form, counting: &counters)
+            if item.isLarge, let bytes = event.bytes { bufferGuard?.countSharedCopy(bytes) }
             if let batch, let bytes = event.bytes, encoder.isBatched(form) {
                 batch.append(bytes, in: form)
                 for session in batch.excluded {
