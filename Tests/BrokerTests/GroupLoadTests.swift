@@ -90,6 +90,23 @@ extension GroupTests {
         #expect(deliveries.map(\.attempt) == [2, 2])
     }
 
+    @Test("spread large dead letters over several rounds")
+    func largeDeadLetters() {
+        let bench = bench { $0.groups.attempts = 1 }
+        bench.create("work")
+        for index: UInt32 in 0..<12 { _ = join(bench, index, group: "g\(index)", acknowledges: true) }
+        bench.publish("work", "\"" + String(repeating: "x", count: 900_000) + "\"")
+        bench.deliver()
+        bench.runUntilIdle()
+        func letterCount() -> Int {
+            bench.ledger.records.compactMap(\.record.message).filter { $0.topic == topic("$dead/work") }.count
+        }
+        bench.wait(.seconds(31))
+        #expect((1..<12).contains(letterCount()))
+        for _ in 0..<5 { bench.wait(.milliseconds(1)) }
+        #expect(letterCount() == 12)
+    }
+
     @Test("retry an unloaded message, and write its dead letter with its content")
     func unloadedDeadLetter() throws {
         let bench = bench { $0.groups.memoryBytes = 0 }

@@ -9,9 +9,15 @@ package struct DeadLetterQueue {
     /// A dead letter: `work` is the message, and `key` is the queue group that gave up on delivering it.
     package typealias Letter = (key: GroupKey, work: GroupDispatcher.Work)
 
+    /// How much one round writes: 4 MiB, which takes about 20 ms. The other letters wait for the next round.
+    private static let bytesPerRound = 4 << 20
+    /// The queue ``isFull`` at 16 MiB. Its messages no longer count towards the memory of their groups.
+    private static let byteLimit = 16 << 20
+
     private let limit: Int
     private let retryDelay: Duration
     private var queued: [Letter] = []
+    private var queuedBytes = 0
     private var stalled: Set<GroupKey> = []
     /// The stalled groups that must not try to write a dead letter before `retryAt`.
     private var waiting: Set<GroupKey> = []
@@ -27,18 +33,27 @@ package struct DeadLetterQueue {
 
     /// Whether the queue has reached its limit. If so, all groups must stop handing out messages. Messages that are
     /// already in flight can still become dead letters, and the queue accepts them even when it is full.
-    package var isFull: Bool { queued.count >= limit }
+    package var isFull: Bool { queued.count >= limit || queuedBytes >= Self.byteLimit }
 
     /// Returns the queued letters of one group.
     package func letters(of key: GroupKey) -> [GroupDispatcher.Work] { queued.filter { $0.key == key }.map(\.work) }
 
     /// Adds a letter to the end of the queue.
-    package mutating func append(_ work: GroupDispatcher.Work, of key: GroupKey) { queued.append((key, work)) }
+    package mutating func append(_ work: GroupDispatcher.Work, of key: GroupKey) {
+        queued.append((key, work))
+        queuedBytes += work.loadedBytes
+    }
 
-    /// Removes and returns all letters, oldest first.
+    /// Removes and returns the letters for one round, oldest first.
     package mutating func drain() -> [Letter] {
-        defer { queued = [] }
-        return queued
+        var (count, bytes) = (0, 0)
+        while count < queued.count, bytes < Self.bytesPerRound {
+            bytes += queued[count].work.loadedBytes
+            count += 1
+        }
+        queuedBytes -= bytes
+        defer { queued = Array(queued.dropFirst(count)) }
+        return Array(queued.prefix(count))
     }
 
     /// Returns how many dead letters a group may add now; nil if it must wait.

@@ -74,7 +74,8 @@ package struct GroupDispatcher {
 
         var message: Message? { item?.record.message }
 
-        fileprivate var loadedBytes: Int { item == nil ? 0 : Self.overhead + bytes }
+        /// The memory of the message; 0 if it is unloaded.
+        var loadedBytes: Int { item == nil ? 0 : Self.overhead + bytes }
     }
 
     /// A message that a member has received and not yet acknowledged.

@@ -133,14 +133,20 @@ final class QueueGroupHandler {
     }
 
     private func writeDeadLetters(_ turn: inout Turn) {
-        for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
+        let letters = groups.drainDeadLetters()
+        var failedCount = 0
+        for (key, work) in letters where groups.contains(key) {
             switch groups.isWaitingToRetry(key) ? .refused : deadLetters.write(work, of: key, &turn) {
             case .written: groups.deadLetterWritten(of: key, &turn)
-            case .failed: groups.keepDeadLetter(work, of: key)
+            case .failed:
+                groups.keepDeadLetter(work, of: key)
+                failedCount += 1
             case .refused: groups.deadLetterRefused(work, of: key, &turn)
             case .dropped: break
             }
         }
+        // After a round without progress, wait for the usual retry.
+        if failedCount < letters.count { groups.continueDeadLetters(&turn) }
     }
 
     // MARK: Calls that are passed on to `QueueGroups`

@@ -557,9 +557,14 @@ package struct QueueGroups {
         rounds.endRound(nextWorkAt: next, &turn)
     }
 
-    /// Removes and returns the dead letters that are waiting to be written. If a write fails, the caller must put the
+    /// Removes and returns the dead letters that this round should write. If a write fails, the caller must put the
     /// dead letter back with ``keepDeadLetter(_:of:)``.
     mutating func drainDeadLetters() -> [DeadLetterQueue.Letter] { deadLetters.drain() }
+
+    /// Schedules another round after a short break, if dead letters remain.
+    mutating func continueDeadLetters(_ turn: inout Turn) {
+        if !deadLetters.isEmpty { rounds.schedule(at: turn.now.monotonic + .milliseconds(1), &turn) }
+    }
 
     mutating func keepDeadLetter(_ work: GroupDispatcher.Work, of key: GroupKey) { deadLetters.append(work, of: key) }
 
