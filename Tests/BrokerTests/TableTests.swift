@@ -92,6 +92,30 @@ struct TableTests {
         #expect(ends == [#"{"n":1}"#])
     }
 
+    @Test("counts the last value of a row towards the work limit of a delivery step")
+    func workOfDeletions() {
+        let bench = Bench(settings: ShardSettings(), receiversPerStep: 4)
+        bench.create("t", kind: .table)
+        let reader = bench.open(0, Principal(user: "bob", roles: ["user"]))
+        bench.send(.follow("t"), from: reader)
+        bench.runUntilIdle()
+        func store(_ key: String, _ payload: String, former: FormerRow? = nil) {
+            var row = RowDraft(readers: .kept, rights: .all, writer: nil)
+            row.former = former
+            let draft = Draft(
+                topic: topic("t"), event: "new-message", key: key, publisher: "bob", source: "s9", messageID: nil,
+                timeToLive: nil, payload: Array(payload.utf8), row: row)
+            _ = bench.ledger.publish([draft])
+        }
+        for key in ["a", "b"] { store(key, String(repeating: "1", count: 20_000)) }
+        bench.deliver()
+        for (key, item) in zip(["a", "b"], Array(bench.ledger.records.suffix(2))) {
+            store(key, "null", former: FormerRow(item.record))
+        }
+        bench.run { $0.deliverStep(takingAtMost: .max, at: bench.now, into: &$1) }
+        #expect(bench.shard.isBehind)
+    }
+
     @Test("keeps the order of publishes around one that waits for a row")
     func order() {
         let (writer, reader) = (open(0, "alice"), open(1, "bob"))

@@ -160,3 +160,11 @@ extension Command {
         var mayCreateTopic: Bool { scheduledAt == nil || trustsAnyTopic }
     }
 }
+
+extension Command.Publish {
+    /// The size of the row's new readers, in bytes.
+    package var readerBytes: Int {
+        guard case .changed(let list?) = readers else { return 0 }
+        return list.byteCount
+    }
+}

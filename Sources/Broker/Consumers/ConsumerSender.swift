@@ -289,7 +289,7 @@ final class ConsumerSender {
             item.sequence < lag.overloadEnd ? postponedConsumers(among: receivers, item, topic, lag) : []
         var skippedCount = 0
         for consumer in receivers {
-            turn.countReceivers(1, of: message)
+            turn.countReceivers(1, of: item.record)
             guard !consumer.reader.isBehind(in: name) else {
                 skippedCount += 1
                 continue

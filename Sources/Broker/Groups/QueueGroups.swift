@@ -412,7 +412,7 @@ package struct QueueGroups {
         _ work: GroupDispatcher.Work, _ item: Sequenced, of key: GroupKey, to address: ConnectionAddress,
         _ turn: inout Turn
     ) {
-        if let message = item.record.message { turn.countReceivers(1, of: message) }
+        turn.countReceivers(1, of: item.record)
         let number = turn.nextNumber()
         var given = work
         given.attempts += 1

@@ -185,7 +185,7 @@ final class Deliverer: RecordDeliverer {
             } else {
                 feeds.sendListCursor(topic, &turn)
                 context.counters[.delivered] += UInt64(context.topics[topic].listedCount)
-                turn.countReceivers(context.topics[topic].listedCount, of: message)
+                turn.countReceivers(context.topics[topic].listedCount, of: item.record)
                 checks += feeds.listedBranches(of: topic).count
                 turn.emit(.fanOut(list, item))
             }
@@ -193,7 +193,7 @@ final class Deliverer: RecordDeliverer {
         guard context.topics[topic].hasSelective else { return checks }
         var selected = SelectedMessage(message)
         for connection in context.topics[topic].selective {
-            turn.countReceivers(1, of: message)
+            turn.countReceivers(1, of: item.record)
             guard let sessionIndex = context.sessions.index(of: connection),
                 case .selective(let seen, let after) = context.sessions[sessionIndex].feeds[topic]?.stage,
                 item.sequence > after, message.offset > seen[partition]

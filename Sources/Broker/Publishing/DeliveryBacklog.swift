@@ -16,9 +16,7 @@ package struct DeliveryBacklog {
     private static let bytesPerReceiver = 4_096
 
     /// Returns how much one receiver of a message counts towards `receiversPerStep`.
-    static func cost(of message: Message) -> Int {
-        1 + (message.payload.count + (message.metadata?.headerMemorySize ?? 0)) / bytesPerReceiver
-    }
+    static func cost(of record: Record) -> Int { 1 + record.payloadCount / bytesPerReceiver }
 
     /// How many receivers one delivery step serves. A step never stops in the middle of a record, so it can exceed this
     /// number.

@@ -30,10 +30,10 @@ package struct Turn {
         swap(&self.effects, &effects)
     }
 
-    /// Adds the work of delivering `message` to `count` receivers to `servedReceivers`. Each delivery counts as 1, plus
-    /// 1 for every 4 KiB of payload and headers.
-    mutating func countReceivers(_ count: Int, of message: Message) {
-        servedReceivers += count * DeliveryBacklog.cost(of: message)
+    /// Adds the work of delivering `record` to `count` receivers to `servedReceivers`. Each delivery counts as 1, plus
+    /// 1 for every 4 KiB of its `payloadCount`.
+    mutating func countReceivers(_ count: Int, of record: Record) {
+        servedReceivers += count * DeliveryBacklog.cost(of: record)
     }
 
     /// Counts work other than deliveries, such as updating subscriptions or checking large filters, towards

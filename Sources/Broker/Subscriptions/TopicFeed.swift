@@ -68,7 +68,7 @@ struct TopicFeed {
         return items.reduce(0) { total, item in
             guard let message = item.record.message else { return total + 1 }
             let parsingCost = needsParsing ? 1 + message.payload.count / Self.parsedBytesPerDelivery : 0
-            return total + checkingCost + parsingCost + DeliveryBacklog.cost(of: message)
+            return total + checkingCost + parsingCost + DeliveryBacklog.cost(of: item.record)
         }
     }
 

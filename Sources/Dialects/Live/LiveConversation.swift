@@ -218,7 +218,7 @@ extension Command {
     /// The size of the data that the command sends to its topic, in bytes.
     fileprivate var contentSize: Int {
         switch self {
-        case .publish(let publish): publish.payload.count + publish.headers.byteCount
+        case .publish(let publish): publish.payload.count + publish.headers.byteCount + publish.readerBytes
         case .request(let ask): ask.payload.count
         case .setPresence(_, let state): state.count
         default: 0

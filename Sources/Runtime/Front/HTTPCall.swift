@@ -67,7 +67,8 @@ final class HTTPCall {
         var bytes = requestBytes + budget.usedBytes
         for (command, reply) in zip(commands, replies) {
             switch command {
-            case .publish(let publish): bytes += publish.payload.count
+            case .publish(let publish):
+                bytes += publish.payload.count + publish.headers.memorySize + publish.readerBytes
             case .history, .numberedHistory, .row: if reply == nil { bytes += Self.pendingPageBytes }
             default: break
             }
