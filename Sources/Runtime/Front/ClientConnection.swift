@@ -245,7 +245,17 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
 
     func receive(_ bytes: UnsafeRawBufferPointer) { preconditionFailure("subclasses must override this") }
 
-    func channelWritabilityChanged(context: ChannelHandlerContext) { updateCongestion() }
+    func channelWritabilityChanged(context: ChannelHandlerContext) {
+        guard isCongested, backlog == nil, stage == .open, transport?.isWritable == true, let connection else {
+            return updateCongestion()
+        }
+        // The end of congestion resumes deliveries, and hundreds of sockets can become writable at once.
+        if loop.input.runIfTimeIsLeft({ updateCongestion() }) { return }
+        // An empty backlog keeps the connection congested until its turn in the `BacklogScheduler`.
+        backlog = Backlog()
+        loop.directSender.disallow(connection)
+        resumeBacklog()
+    }
 
     /// Notifies the broker when the connection becomes congested, and when it has room again.
     func updateCongestion() {
