@@ -149,6 +149,8 @@ package struct ClientInput<Request> {
     /// Whether the connection will close after its postponed requests.
     var hasPostponedClose: Bool { close != nil }
 
+    func allRequestsSatisfy(_ predicate: (Request) -> Bool) -> Bool { requests.allSatisfy(predicate) }
+
     /// Queues requests behind the postponed ones.
     package mutating func postpone(requests later: [Request]) { requests += later }
 

@@ -25,6 +25,10 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         var request: (connection: ConnectionID, request: Request)? {
             if case .request(let request) = self { request } else { nil }
         }
+
+        var isYield: Bool {
+            if case .step(.yield) = self { true } else { false }
+        }
     }
 
     /// Tells the thread that checks passwords whether the client has left.
@@ -211,7 +215,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     private func executeOrQueue(_ requests: [(connection: ConnectionID, request: Request)], mayPostpone: Bool) {
-        if input.hasPostponedRequests {
+        // A yield stands for requests that do not exist yet, so these need not wait for it. If the lookup of a retained
+        // MQTT message waited, newer messages could overtake that message.
+        if input.hasPostponedRequests, !input.hasQueuedRequests || !input.allRequestsSatisfy({ $0.isYield }) {
             input.postpone(requests: requests.map(Postponed.request))
         } else {
             execute(requests, arrival: .max, mayPostpone: mayPostpone)
@@ -472,6 +478,12 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         var steps = dialect.stepsAfterYield()
         let hasWork = if case .yield? = steps.last { true } else { false }
         if hasWork { steps.removeLast() }
+        // MQTT's packets come first. They must not wait for the requests that were queued behind the yield, because
+        // replies and deliveries are written at once and would overtake them.
+        if case .sendBinary(let bytes)? = steps.first, input.allRequestsSatisfy({ $0.request != nil }) {
+            steps.removeFirst()
+            writeReply(.binary, bytes)
+        }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
         submit(&requests, mayPostpone: true)
