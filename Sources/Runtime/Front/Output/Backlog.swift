@@ -91,7 +91,7 @@ extension ClientConnection {
             // A session can outlive its socket. Do not encode messages that nobody can receive.
             guard transport != nil else { return false }
             // Rendering may read the whole payload, even if the result is short.
-            loop.outputBudget.spend(item.record.payloadCount)
+            loop.outputBudget.countRead(item.record.payloadCount)
             startBacklogIfLoopIsBusy()
         }
         guard isCongested || backlog != nil, let connection else { return true }

@@ -204,6 +204,6 @@ extension ClientConnection {
     private func count(_ bytes: Int, _ frames: Int) {
         loop.counters[.framesSent] += UInt64(frames)
         loop.counters[.bytesSent] += UInt64(bytes)
-        loop.outputBudget.spend(bytes, frames: frames)
+        loop.outputBudget.countWritten(bytes, frames: frames)
     }
 }

@@ -13,9 +13,11 @@ struct OutputBudget {
     /// Smaller messages do not count, because their size adds little to the fixed cost of a receiver.
     private static var largeBytes: Int { 4_096 }
 
-    private var spentBytes = 0
+    // Reading and writing count separately, so that a rendered message does not use the budget twice.
+    private var readBytes = 0
+    private var writtenBytes = 0
 
-    var isUsedUp: Bool { spentBytes > Self.bytesPerTick }
+    var isUsedUp: Bool { max(readBytes, writtenBytes) > Self.bytesPerTick }
 
     /// Whether frames are large on average, or are more than a batch of small frames can be.
     static func isLarge(_ byteCount: Int, frames: Int) -> Bool {
@@ -27,8 +29,13 @@ struct OutputBudget {
         !isLarge(byteCount, frames: frames) || byteCount * receivers <= bytesPerBroadcast
     }
 
-    /// Counts bytes that the loop reads or writes for one receiver.
-    mutating func spend(_ byteCount: Int, frames: Int = 1) {
-        if Self.isLarge(byteCount, frames: frames) { spentBytes += byteCount }
+    /// Counts bytes that the loop reads to render a message for one receiver.
+    mutating func countRead(_ byteCount: Int) {
+        if Self.isLarge(byteCount, frames: 1) { readBytes += byteCount }
+    }
+
+    /// Counts bytes that the loop writes for one receiver.
+    mutating func countWritten(_ byteCount: Int, frames: Int) {
+        if Self.isLarge(byteCount, frames: frames) { writtenBytes += byteCount }
     }
 }
