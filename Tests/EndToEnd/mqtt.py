@@ -109,13 +109,13 @@ def acknowledgement(kind, id):
 class Client:
     """Connects to a node's main port. `code` and `present` are the fields of CONNACK."""
 
-    def __init__(self, node, name="", version=5, **options):
+    def __init__(self, node, name="", version=5, pipelined=b"", **options):
         self.packets = Packets(version)
         self.socket = socket.create_connection(address(node), LIMIT)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._input = self.socket.makefile("rb")
         self._messages = []
-        self.send(self.packets.connect(name, **options))
+        self.send(self.packets.connect(name, **options), pipelined)
         first, self.connack = self.read()
         if first != 0x20:
             raise ConnectionError("the node sent no CONNACK")

@@ -11,6 +11,7 @@ from loop_probes import loop_cpu_seconds, probed_loops
 from mqtt import DISCONNECT, Client, Packets, packet
 
 PACKETS = Packets()
+NO_LOCAL = 4
 PINGREQ, PINGRESP = packet(0xC0), packet(0xD0)
 
 
@@ -40,3 +41,13 @@ def test_waiting_packets_are_processed_after_the_client_has_left(node, topic, en
         writer.send(*(PACKETS.unsubscribe("x") + PACKETS.publish(topic, payload) for payload in payloads), ending)
         writer.socket.shutdown(socket.SHUT_WR)
         assert [reader.message().payload for _ in payloads] == payloads
+
+
+def test_a_no_local_subscriber_gets_the_retained_message_that_it_replaces_next(node, topic):
+    for name in (f"{topic}/{number}" for number in range(10)):
+        with closing(Client(node)) as writer:
+            writer.publish(name, b"old", retain=True)
+        pipelined = PACKETS.subscribe(name, NO_LOCAL) + PACKETS.publish(name, b"new", 0, True)
+        with closing(Client(node, pipelined=pipelined)) as client:
+            client.expect(0x90)
+            assert client.message().payload == b"old"

@@ -17,6 +17,9 @@ struct MQTTRetainedReader {
     /// The number of retained messages that are queued for the client but not yet sent. They queue up while the client
     /// has too many unacknowledged deliveries.
     private var enqueued = 0
+    /// Whether the client's packets must wait for the running read: the first page of a No Local subscription. If the
+    /// client replaced a retained message during that read, it would get neither the old message nor the new one.
+    private(set) var blocksInput = false
 
     /// The approximate memory of the waiting subscriptions, in bytes. A client can repeat one subscription thousands of
     /// times, and the broker counts it only once.
@@ -38,6 +41,7 @@ struct MQTTRetainedReader {
 
     mutating func send(_ page: RetainedPage, at now: WallTime, _ turn: inout MQTTTurn) {
         defer { readNext(&turn) }
+        blocksInput = false
         guard let subscription = current.take(), wanted.contains(subscription.id) else { return }
         if let next = page.next { waiting.prepend((subscription, next)) }
         for retained in page.messages {
@@ -69,6 +73,7 @@ struct MQTTRetainedReader {
             }
             guard wanted.contains(next.subscription.id) else { continue }
             current = next.subscription
+            blocksInput = next.subscription.options.isNoLocal && next.after == nil
             turn.request(.retained(next.subscription.id.filter, after: next.after), for: .retained)
         }
     }

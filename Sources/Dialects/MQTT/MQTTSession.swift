@@ -37,7 +37,7 @@ struct MQTTSession {
     }
 
     /// Whether further packets must wait for a reply from the broker.
-    var isBusy: Bool { subscriptions.isChanging || publisher.isFull }
+    var isBusy: Bool { subscriptions.isChanging || publisher.isFull || retained?.blocksInput == true }
 
     /// The approximate memory of the client's unfinished publishes and subscriptions, in bytes.
     var heldBytes: Int { publisher.heldBytes + (retained?.heldBytes ?? 0) }
