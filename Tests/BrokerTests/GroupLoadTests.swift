@@ -103,7 +103,7 @@ extension GroupTests {
         }
         bench.wait(.seconds(31))
         #expect((1..<12).contains(letterCount()))
-        for _ in 0..<5 { bench.wait(.milliseconds(1)) }
+        for _ in 0..<24 { bench.wait(.milliseconds(1)) }
         #expect(letterCount() == 12)
     }
 

@@ -9,8 +9,8 @@ package struct DeadLetterQueue {
     /// A dead letter: `work` is the message, and `key` is the queue group that gave up on delivering it.
     package typealias Letter = (key: GroupKey, work: GroupDispatcher.Work)
 
-    /// How much one round writes: 4 MiB, which takes about 20 ms. The other letters wait for the next round.
-    private static let bytesPerRound = 4 << 20
+    /// How much one round writes: 512 KiB, and at least one letter. Encoding takes up to about 25 ms for each MiB.
+    private static let bytesPerRound = 512 << 10
     /// The queue ``isFull`` at 16 MiB. Its messages no longer count towards the memory of their groups.
     private static let byteLimit = 16 << 20
 
