@@ -146,7 +146,8 @@ struct GraphQLExecution: Sendable {
     private mutating func checkVisits() {
         if visits > plan.limits.visits {
             excess = GraphQLError(
-                "the response needs more than \(plan.limits.visits) fields; request fewer fields or shorter lists",
+                "the response needs more than \(plan.limits.visits) fields (large headers count as several); "
+                    + "request fewer fields or shorter lists",
                 code: "RESULT_TOO_LARGE")
         }
     }
