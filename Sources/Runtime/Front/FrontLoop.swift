@@ -112,7 +112,7 @@ package final class FrontLoop {
         self.authentication = authentication
         self.logger = logger
         directSender = DirectSender(ring: settings.output.sendBatching.wantsRing ? SendRing() : nil)
-        pause = LoopPause(on: eventLoop)
+        pause = LoopPause(on: eventLoop, onNextPoll: poller.onNextPoll)
         drain = LoopDrain(on: eventLoop)
         backlogs = BacklogScheduler(pause: pause)
         handshakes = HandshakeScheduler(pause: pause)

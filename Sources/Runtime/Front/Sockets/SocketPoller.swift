@@ -51,6 +51,8 @@ final class SocketPoller: ChannelDuplexHandler {
     /// The descriptor that NIO watches and owns.
     private var watched: CInt = -1
     private var sockets: [CInt: any PolledSocket] = [:]
+    /// See ``onNextPoll(_:)``.
+    private var pollAction: (() -> Void)?
 
     /// Must be called on `eventLoop`.
     init(on eventLoop: any EventLoop) throws {
@@ -67,6 +69,7 @@ final class SocketPoller: ChannelDuplexHandler {
             .takingOwnershipOfDescriptor(input: watched).completedValue()
         try channel.pipeline.syncOperations.addHandler(self)
         try replaceWatchedFile(with: counter)
+        try checked(control(EPOLL_CTL_ADD, watched, isReading: false), "epoll_ctl")
     }
 
     deinit {
@@ -110,7 +113,20 @@ final class SocketPoller: ChannelDuplexHandler {
 
     // MARK: The pipe channel
 
+    /// Calls `action` when the loop next polls its sockets, just before it serves them. Replaces any previous action.
+    func onNextPoll(_ action: @escaping () -> Void) {
+        guard epoll >= 0 else { return }
+        pollAction = action
+        // The eventfd is always readable, so NIO calls `channelRead` even if no socket is ready.
+        setReading(true, of: watched)
+    }
+
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        if let action = pollAction {
+            pollAction = nil
+            setReading(false, of: watched)
+            action()
+        }
         let count = epoll_wait(epoll, events, CInt(Self.eventLimit), 0)
         for event in UnsafeBufferPointer(start: events, count: max(0, Int(count))) {
             guard let socket = sockets[event.data.fd] else { continue }
@@ -137,6 +153,7 @@ final class SocketPoller: ChannelDuplexHandler {
     func channelInactive(context: ChannelHandlerContext) {
         Glibc.close(epoll)
         epoll = -1
+        pollAction = nil
     }
 }
 
