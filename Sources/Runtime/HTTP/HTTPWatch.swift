@@ -17,6 +17,8 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
     /// The number of requests that have begun to arrive, but whose response is not complete yet.
     private var unanswered = 0
     private var isReadingRequest = false
+    /// When the idle timeout expires. `timer` may be set to an earlier time.
+    private var deadline = NIODeadline.distantFuture
     private var timer: Scheduled<Void>?
     /// This timer runs while the channel is not writable, which means that the client is not reading its response.
     private var unreadResponseTimer: Scheduled<Void>?
@@ -31,12 +33,12 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
     func handlerRemoved(context: ChannelHandlerContext) { cancelTimers() }
 
     private func cancelTimers() {
-        timer?.cancel()
-        unreadResponseTimer?.cancel()
+        timer.take()?.cancel()
+        unreadResponseTimer.take()?.cancel()
     }
 
     func channelWritabilityChanged(context: ChannelHandlerContext) {
-        unreadResponseTimer?.cancel()
+        unreadResponseTimer.take()?.cancel()
         let channel = context.channel
         if !channel.isWritable {
             unreadResponseTimer = context.eventLoop.assumeIsolated().scheduleTask(in: idleTimeout) {
@@ -59,9 +61,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
             isReadingRequest = true
             restartTimer(context)
         case .body: break
-        case .end:
-            isReadingRequest = false
-            timer?.cancel()
+        case .end: isReadingRequest = false
         }
         context.fireChannelRead(data)
     }
@@ -86,16 +86,24 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
         context.writeAndFlush(wrapOutboundOut(.end(nil))).whenComplete { _ in channel.close(promise: nil) }
     }
 
-    /// Restarts the idle timeout.
+    /// Restarts the idle timeout. A running timer is kept, because SwiftNIO cancels a timer by searching all timers of
+    /// the event loop.
     private func restartTimer(_ context: ChannelHandlerContext) {
-        timer?.cancel()
-        let channel = context.channel
-        timer = context.eventLoop.assumeIsolated().scheduleTask(in: idleTimeout) {
-            // Once a request has arrived completely, there is no time limit for answering it.
-            guard self.isReadingRequest || self.unanswered == 0 else { return }
-            self.count(channel) { $0[.idle] += 1 }
-            channel.close(promise: nil)
-        }
+        deadline = .now() + idleTimeout
+        if timer == nil { setTimer(for: context.channel) }
+    }
+
+    private func setTimer(for channel: any Channel) {
+        timer = channel.eventLoop.assumeIsolated().scheduleTask(deadline: deadline) { self.closeIfIdle(channel) }
+    }
+
+    private func closeIfIdle(_ channel: any Channel) {
+        timer = nil
+        // Once a request has arrived completely, there is no time limit for answering it.
+        guard channel.isActive, isReadingRequest || unanswered == 0 else { return }
+        guard deadline <= NIODeadline.now() else { return setTimer(for: channel) }
+        count(channel) { $0[.idle] += 1 }
+        channel.close(promise: nil)
     }
 
     private func count(_ channel: any Channel, _ body: (inout FrontCounters) -> Void) {
