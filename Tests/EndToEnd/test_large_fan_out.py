@@ -1,14 +1,16 @@
 """An event loop takes breaks while it sends a large message to many receivers."""
 
 import contextlib
+import itertools
 import json
 import socket
 import ssl
+import zlib
 
 import pytest
 
 from certificates import needs_openssl
-from cluster import eventually
+from cluster import Cluster, eventually
 from crowd import frame, raw
 from loop_probes import loop_cpu_seconds, probed_loops
 from test_eviction import send
@@ -107,3 +109,39 @@ def test_receivers_that_wait_for_their_turn_get_all_messages_in_order(tmp_path, 
     with audience(tmp_path, subscriber, count) as (_, broadcast):
         broadcast("first", *(f"{number}{text}" for number in range(large) for text in (LARGE, "small")))
         broadcast("last")
+
+
+def next_text(stream):
+    """Skips pings, and decompresses the message if necessary."""
+    while True:
+        is_compressed = stream.peek(1)[0] & 0x40
+        opcode, payload = frame(stream)
+        if opcode != 0x09:
+            return zlib.decompressobj(-15).decompress(payload + b"\0\0\xff\xff") if is_compressed else payload
+
+
+def test_consumers_with_more_formats_than_the_cache_holds_wait_for_their_turn(tmp_path):
+    deflate = "Sec-WebSocket-Extensions: permessage-deflate"
+    offers = [], [deflate], [f"{deflate}; server_max_window_bits=9"]
+    formats = list(itertools.product(["plain", "base64", "compact"], offers))
+    requests = {"open-consumer": {"expiry": 0, "ackTimeout": 600_000}, "consume": {"topicName": "large"}}
+    (tmp_path / "roost.yaml").write_text("loops: 1\nlimits: {ping-seconds: 600, pong-seconds: 1200}\n")
+    with Cluster(1, "--config", str(tmp_path / "roost.yaml")) as cluster, contextlib.ExitStack() as stack:
+        node, streams = cluster[0], []
+        node.call("POST", "/api/v1/topics", {"name": "large"})
+        for number, (encoding, offer) in enumerate(formats * 45):
+            wire, stream = raw(node, f"/live?encoding={encoding}", *offer)
+            stack.enter_context(wire)
+            streams.append(stack.enter_context(stream))
+            requests["open-consumer"]["consumer"] = f"c{number}"
+            for method, attributes in requests.items():
+                send(wire, id=1, method=method, attributes=attributes)
+                while json.loads(next_text(stream)).get("id") != 1:
+                    pass
+        publisher = stack.enter_context(contextlib.closing(Wire(node)))
+        for message in LARGE, "small":
+            publisher.say("publish", topicName="large", message=message)
+        for stream in streams:
+            assert [len(next_text(stream)) > len(LARGE) for _ in range(2)] == [True, False]
+        # One step encodes at most 34 bodies. The few formats that it has left out then fit into the cache.
+        assert node.metric("roost_event_encodings_total") < 50

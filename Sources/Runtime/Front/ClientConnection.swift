@@ -290,6 +290,9 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Sends a notice to the client.
     func notify(_ notice: Notice) {}
 
+    /// Writes a large event.
+    func write(_ parts: EventParts) { preconditionFailure("only a duplex connection postpones the body of an event") }
+
     /// Writes the per-client suffix of a message, if the protocol has one. Called after the part of the message that is
     /// the same for all clients has been written.
     func writeEnding(of item: Sequenced) {}

@@ -526,7 +526,14 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     /// Writes a large event. The event loop encodes the body only once for all its clients that use the same format.
-    func write(_ parts: EventParts) {
+    override func write(_ parts: EventParts) {
+        guard stage == .open, let connection, transport != nil else { return }
+        loop.excludeFromBatch(connection)
+        startBacklogIfLoopIsBusy()
+        // Receivers can need more bodies than the cache holds. Encoding them now could then take seconds.
+        if backlog?.isWriting == false, loop.encoder.cachedBody(of: parts, window: window) == nil {
+            return addToBacklog(.parts(parts))
+        }
         guard let (body, sharedBytes) = loop.bodyOrEvict(self, of: parts, window: window) else { return }
         // Only the body can be shared. The head and the tail are this connection's own.
         write(buffers: frame(parts, around: body), sharedBytes: sharedBytes)

@@ -1,5 +1,6 @@
 import Broker
 import DequeModule
+import Dialects
 import Model
 import NIOCore
 
@@ -26,6 +27,8 @@ final class Backlog {
 
     enum Entry {
         case notice(Notice, session: ConnectionID)
+        /// A large event whose body is not encoded yet. The protocol adapter already regards it as sent.
+        indirect case parts(EventParts)
         case bytes(WireBytes, frames: Int, isShared: Bool)
         /// One frame in several buffers. It is written or discarded as a whole.
         case buffers([WireBytes], sharedBytes: Int)
@@ -39,6 +42,7 @@ final class Backlog {
             switch self {
             case .notice(.event(let item), _): return own + item.record.payloadCount
             case .notice: return own
+            case .parts(let parts): return own + parts.head.count + parts.item.record.payloadCount + parts.tail.count
             case .bytes(let bytes, _, _), .reply(let bytes, _): return own + size(bytes)
             case .buffers(let buffers, _): return buffers.reduce(own) { $0 + size($1) }
             }
@@ -176,6 +180,7 @@ extension ClientConnection {
                 backlog.waitingBytes -= entry.byteCount(measuring: { $0.uncompressedSize })
                 switch entry {
                 case .notice(let notice, let session): loop.write(notice, to: session)
+                case .parts(let parts): write(parts)
                 case .buffers(let buffers, let sharedBytes): enqueue(buffers: buffers, sharedBytes: sharedBytes)
                 case .bytes(let bytes, let frames, let isShared): enqueue(bytes, frames: frames, isShared: isShared)
                 case .reply(let bytes, let frames): enqueue(bytes, frames: frames)
