@@ -172,3 +172,20 @@ def test_operations_that_have_their_data_wait_until_the_client_reads(tmp_path, c
             while kinds.count("complete") < count:
                 kinds += [json.loads(text)["type"] for text in wire.receive(1 << 20)]
             assert kinds == ["connection_ack"] + ["next", "complete"] * count
+
+
+def test_the_subscriptions_of_a_slow_client_do_not_count_as_slow_clients(connect_client):
+    count = 50
+    payload = {"query": subscription("t", "data")}
+    operations = [{"type": "subscribe", "id": str(number), "payload": payload} for number in range(count)]
+    with Cluster(1) as cluster:
+        node = cluster[0]
+        publisher = connect_client(node)
+        publisher.create("t")
+        with closing(Wire(node, "/graphql/ws", buffer=4_096, subprotocol="graphql-transport-ws")) as wire:
+            messages = [{"type": "connection_init"}, *operations]
+            wire.socket.sendall(b"".join(masked(0x81, json.dumps(message).encode()) for message in messages))
+            eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == count)
+            publisher.publish("t", "x" * 400_000)
+            # The client can become congested more than once while the kernel enlarges the socket's buffer.
+            assert eventually("the client is congested", lambda: node.metric("roost_slow_consumers_total")) < count

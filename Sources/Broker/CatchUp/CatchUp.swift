@@ -236,8 +236,11 @@ package final class CatchUp {
         else { return }
         context.sessions[sessionIndex].isCongested = true
         // Leave HTTP requests out of the count of slow clients. The node marks an HTTP request's session as congested
-        // on purpose, to make the result arrive one chunk at a time.
-        if context.sessions[sessionIndex].dialect != Session.requestDialect { context.counters[.congestions] += 1 }
+        // on purpose, to make the result arrive one chunk at a time. A connection with branches counts only once.
+        let isMain = context.sessions[sessionIndex].root == nil
+        if isMain, context.sessions[sessionIndex].dialect != Session.requestDialect {
+            context.counters[.congestions] += 1
+        }
         updateFeeds(of: sessionIndex, &turn)
     }
 

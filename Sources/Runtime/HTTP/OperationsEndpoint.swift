@@ -108,7 +108,7 @@ extension FrontFigures {
             Metric(
                 "roost_catch_up_pages_total", .counter, help: "Log reads for subscribers that catch up.", shard[.pages]),
             Metric(
-                "roost_slow_consumers_total", .counter, help: "Connections that were too slow for the live stream.",
+                "roost_slow_consumers_total", .counter, help: "How often a client was too slow for the live stream.",
                 shard[.congestions]),
             Metric(
                 "roost_postponed_subscribers_total", .counter,
