@@ -10,7 +10,7 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import DISCONNECTED, evicted, frame, narrow_connection, raise_own_limit, raw
+from crowd import DISCONNECTED, closed, despite_eviction, evicted, frame, narrow_connection, raise_own_limit, raw
 from test_floods import dial
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -191,3 +191,24 @@ def test_a_large_message_arrives_intact_over_tls(tmp_path):
         publish_megabyte(node)
         for stream in streams:
             assert json.loads(frame(stream)[1])["data"] == "x" * 1_000_000
+
+
+@needs_openssl
+def test_an_evicted_connection_counts_once(monkeypatch, tmp_path):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    count, publishers, requests = 150, 6, 0
+
+    def read_metric():
+        nonlocal requests
+        requests += 1
+        return closed(node, "memory")
+
+    def lost_subscribers():
+        return count - despite_eviction(node, lambda: node.metric("roost_subscriptions"))
+
+    with crowded_node(tmp_path, graphql_subscriber, count) as (node, _):
+        for _ in range(publishers):
+            publish_megabyte(node)
+        counted = eventually("the node has closed connections", lambda: despite_eviction(node, read_metric))
+        # The node may also have closed the publishers and the requests for the metric.
+        eventually("as many have closed as were counted", lambda: lost_subscribers() + publishers + requests >= counted)

@@ -51,6 +51,8 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     private(set) var isMoving = false
     /// Whether the client is the admin console. Consoles stay connected when an operator drains the node.
     var isConsole = false
+    /// Whether the node has decided to close the connection to free memory.
+    var isEvicted = false
     /// Whether the node holds back all output, even the upgrade response, until the client's initial subscriptions are
     /// active. Without this delay, the client would consider itself connected too early, and could miss messages.
     private(set) var isOutputHeld = false

@@ -105,7 +105,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         // Check for a memory shortage before passing the input to the HTTP handlers. Once the handlers hold the input,
         // closing the connection does not free it immediately.
         if loop.mustRefuseInput(holding: received.count + bytes.count, unfinished: received.count) {
-            loop.counters[.evicted] += 1
+            loop.countEviction(of: nil, on: transport?.descriptor)
             stopSniffing()
             return close()
         }

@@ -124,7 +124,7 @@ extension FrontLoop {
 
     private func resetIfOutputWaits(in channel: any Channel, of client: ClientConnection?) {
         guard channel.unsentBytes >= (bufferGuard?.isCritical == true ? 1 : EvictionOrder.largeBytes) else { return }
-        recordEmergencyEnd(of: client)
+        recordEmergencyEnd(of: client, on: channel.descriptor)
         if let descriptor = channel.descriptor { SocketMemory.reset(descriptor) }
         closeAtOnce(channel)
     }
@@ -197,13 +197,25 @@ extension FrontLoop {
         guard sendGuard?.hasShortage(afterSending: byteCount) == true, SocketMemory.holdsOutput(descriptor) else {
             return false
         }
-        recordEmergencyEnd(of: client())
+        recordEmergencyEnd(of: client(), on: descriptor)
         SocketMemory.reset(descriptor)
         return true
     }
 
-    private func recordEmergencyEnd(of client: ClientConnection?) {
-        counters[.evicted] += 1
+    /// Counts a connection that the caller is about to close, unless it is already evicted or has ended. Several checks
+    /// can choose the same connection, and ``SocketEviction`` resets sockets without telling their loops.
+    ///
+    /// - Parameters:
+    ///   - client: nil for a connection without a session.
+    ///   - descriptor: nil if the socket is closed.
+    func countEviction(of client: ClientConnection?, on descriptor: CInt?) {
+        guard client?.isEvicted != true else { return }
+        client?.isEvicted = true
+        if let descriptor, !SocketMemory.hasEnded(descriptor) { counters[.evicted] += 1 }
+    }
+
+    private func recordEmergencyEnd(of client: ClientConnection?, on descriptor: CInt?) {
+        countEviction(of: client, on: descriptor)
         warn(.memoryEmergency)
         client?.recordEnd(withCode: CloseCode.tryAgainLater.rawValue, "the node is short of memory")
     }
@@ -278,7 +290,7 @@ extension FrontLoop {
             case .httpCall, nil: nil
             }
         if let client, client.stage == .open, let main = client.connection {
-            counters[.evicted] += 1
+            countEviction(of: client, on: client.transport?.descriptor)
             port.run { loop in
                 guard let client = loop.client(main), client.stage != .closed else { return }
                 client.discardPostponedWork()
@@ -313,7 +325,7 @@ extension FrontLoop {
     /// Closes a client's socket at once, because an orderly close would keep the unsent output in memory for seconds.
     /// The client is told the reason only if the socket's send buffer has room.
     private func evict(_ client: ClientConnection) {
-        counters[.evicted] += 1
+        countEviction(of: client, on: client.transport?.descriptor)
         client.discardPostponedWork()
         // Free the buffered input now instead of when the session ends. If thousands of connections close at once,
         // ending their sessions takes a while.
@@ -330,14 +342,14 @@ extension FrontLoop {
         if let client = try? channel.pipeline.syncOperations.handler(type: ClientConnection.self) {
             return evict(client)
         }
-        counters[.evicted] += 1
+        countEviction(of: nil, on: channel.descriptor)
         closeAtOnce(channel)
     }
 
     private func evict(_ socket: BareSocket) {
         guard let reader = socket.reader else { return }
         if let client = reader as? ClientConnection { return evict(client) }
-        counters[.evicted] += 1
+        countEviction(of: nil, on: socket.descriptor)
         socket.close()
     }
 

@@ -59,19 +59,21 @@ final class SocketEviction {
         let margin = isFlooded ? SocketMemory.lastInput / 2 : limit / 8
         let chosen = EvictionOrder.choose(
             among: sockets.map(\.memory), freeing: SocketMemory.lastTotal - room + margin, reserve: limit / 32)
-        var count = 0
+        var (count, openCount) = (0, 0)
         for index in chosen {
             // The descriptor's owner may have closed it meanwhile. A duplicate cannot change after the check.
             let duplicate = fcntl(sockets[index].descriptor, F_DUPFD_CLOEXEC, 0)
             guard duplicate >= 0 else { continue }
             if let now = memory(of: duplicate, at: ports), now.address == sockets[index].memory.address {
+                // A lingering socket belongs to a connection that is already closed.
+                if !SocketMemory.hasEnded(duplicate) { openCount += 1 }
                 SocketMemory.reset(duplicate)
                 count += 1
             }
             close(duplicate)
         }
         _ = SocketMemory.measureTotal()
-        if count > 0 { countResets(count) }
+        if openCount > 0 { countResets(openCount) }
         return count
     }
 

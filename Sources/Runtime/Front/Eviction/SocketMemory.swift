@@ -57,6 +57,15 @@ enum SocketMemory {
             && count >= smallBytes
     }
 
+    /// Whether the connection has been reset, or this node has ended its side of it.
+    static func hasEnded(_ descriptor: CInt) -> Bool {
+        var information = tcp_info()
+        var length = socklen_t(MemoryLayout<tcp_info>.size)
+        guard getsockopt(descriptor, SOL_TCP, TCP_INFO, &information, &length) == 0 else { return false }
+        let state = Int(information.tcpi_state)
+        return state != Int(TCP_ESTABLISHED) && state != Int(TCP_CLOSE_WAIT)
+    }
+
     /// The result of the last measurement, in bytes.
     static var lastTotal: Int { total.load(ordering: .relaxed) }
 
