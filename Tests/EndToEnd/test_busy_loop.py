@@ -9,7 +9,7 @@ import pytest
 
 import mqtt
 from cluster import Cluster, eventually
-from crowd import address, connection, parsed, upgrade
+from crowd import address, connection, parsed, raise_own_limit, upgrade
 from live import LIMIT, live
 from loop_probes import loop_cpu_seconds, probed_loops
 from wire import Wire, masked
@@ -253,6 +253,34 @@ def test_postponed_http_requests_are_answered(node, half_closes):
         fields += "Connection: close\r\n"
     text = f"POST /api/v1/topics/order/messages HTTP/1.1\r\n{fields}\r\n{chunks}0\r\n\r\n"
     assert {parsed(answer)[0] for answer in answers_to_all_at_once(node, text.encode(), half_closes)} == {201}
+
+
+def test_pipelined_http_requests_are_answered_after_a_half_close(node):
+    pair = "".join(f"GET {path} HTTP/1.1\r\nHost: {node.front}\r\n\r\n" for path in ("/healthz", "/none"))
+    for answer in answers_to_all_at_once(node, pair.encode() * 50, half_closes=True):
+        assert [int(part[:3]) for part in answer.split(b"HTTP/1.1 ")[1:]] == [200, 404] * 50
+
+
+def test_a_single_http_request_overtakes_pipelined_ones(node):
+    def post(number):
+        head = b"POST /api/v1/topics/order/messages HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
+        return head + b'Content-Length: 13\r\n\r\n{"message":%d}' % number
+
+    count, depth = 2_000, 7  # less than 1 KiB on each connection
+    raise_own_limit()
+    with ExitStack() as stack:
+        *senders, bystander = [stack.enter_context(connection(node)) for _ in range(count + 1)]
+        subscriber = stack.enter_context(live(node))
+        subscriber.create("order")
+        subscriber.subscribe("order")
+        with stopped(node):
+            for wire in senders:
+                wire.sendall(post(0) * depth)
+            bystander.sendall(post(1))
+        earlier = 0
+        while subscriber.event()["data"] == 0:
+            earlier += 1
+        assert earlier < count
 
 
 def test_postponed_upgrades_are_refused_in_order(node):

@@ -14,6 +14,9 @@ import WebSocket
 ///
 /// One socket read can contain thousands of chunks or upgrades. If the loop has no time for them, the input stays
 /// buffered, and the relay waits for its turn in the ``InputScheduler``.
+///
+/// The HTTP handlers get one request at a time, and each pipelined request waits for a turn. The handlers run on other
+/// threads, and would otherwise keep the loop busy with writing their responses.
 final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -30,7 +33,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var permitHolder: PermitHolder?
     private var stage = Stage.relaying
     /// Received bytes that have not been passed on yet. They are an incomplete request head, an upgrade request and all
-    /// bytes after it, or input that waits because of `pipelineLimit` or the ``InputScheduler``.
+    /// bytes after it, or input that waits for a response or for the ``InputScheduler``.
     private var held = ByteBuffer()
     private var hasPassedBytes = false
     private var isInputClosed = false
@@ -38,7 +41,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var responses = 0
     /// The number of bytes passed to the HTTP handlers. It is reset whenever all requests have been answered.
     private var unansweredBytes = 0
-    /// Whether the relay has paused because `pipelineLimit` requests are unanswered. Later requests stay in `held`.
+    /// Whether the relay has paused because a request is unanswered. Later requests stay in `held`.
     private var isPaused = false
     /// Whether the HTTP handlers have asked for more data, and the relay has postponed that read.
     private var hasPendingRead = false
@@ -54,11 +57,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var unflushedBytes = 0
     private var encryptionSteps = EncryptionSteps.small
 
-    /// The maximum number of unanswered requests on a connection. The relay keeps further requests in its buffer.
-    ///
-    /// The relay cannot enforce this limit just by no longer reading from the socket. When a client closes the
-    /// connection, the relay receives all remaining input anyway, which can contain thousands of requests.
-    private static let pipelineLimit = 16
+    /// A pipelined request counts as this much additional input in the ``InputScheduler``. So single small requests,
+    /// such as health probes, do not wait behind it.
+    private static let pipeliningPenalty = 1_024
     /// The relay yields to other connections after it has processed this many bytes. The limit is needed because
     /// megabytes of input can arrive at once when a client closes its side of the connection.
     private static let bytesAtOnce = TransientReceiveAllocator.most
@@ -93,7 +94,11 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     func handlerAdded(context: ChannelHandlerContext) {
         self.context = context
-        guard setOptions(isHTTP: true, context) else { return }
+        _ = setOptions(isHTTP: true, context)
+    }
+
+    /// Creates the HTTP handlers. This is expensive, so it is part of the first step.
+    private func startHandlers(_ context: ChannelHandlerContext) {
         let settings = front.confined?.settings ?? FrontSettings()
         let stream = HTTPStream(
             parent: context.channel, transport: self, isSecure: isSecure, budget: settings.requestBudget,
@@ -103,6 +108,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         permitHolder = holder
         shared.http.serve(stream) { holder.workEnded() }
         stream.activate()
+        if isInputClosed { stream.startHalfClosedTimer() }
     }
 
     func handlerRemoved(context: ChannelHandlerContext) { connectionEnded(context) }
@@ -127,11 +133,15 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Answer only the requests that the HTTP
-        // handlers already have. But if input is still waiting for the `InputScheduler`, do not stop yet: `endTurn`
-        // will call `stopAcceptingRequests`.
-        if !isScheduled || isWaiting { stopAcceptingRequests() }
+        // handlers already have. But if input is still waiting for its turn, do not stop yet: `endTurn` will call
+        // `stopAcceptingRequests`.
+        if !continuesAfterHalfClose || isWaiting { stopAcceptingRequests() }
         stream?.startHalfClosedTimer()
     }
+
+    /// Whether input is waiting that gets a turn even if the client has closed its side. More than `bytesAtOnce` of
+    /// pipelined requests are dropped, to free their memory.
+    private var continuesAfterHalfClose: Bool { isScheduled || (isPaused && held.readableBytes <= Self.bytesAtOnce) }
 
     /// Unregisters the connection from its event loop, unless a ``ClientConnection`` has taken the connection over.
     ///
@@ -180,19 +190,20 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// Processes the buffered input, now or in the relay's next turn.
     private func advance() {
         guard !isScheduled else { return }
-        guard held.readableBytes > InputScheduler.cheapHTTPBytes, let loop = front.confined else { return step() }
+        guard let loop = front.confined else { return step() }
         if !loop.input.runIfTimeIsLeft(step) { scheduleTurn() }
     }
 
     private func step() {
+        if stream == nil, let context { startHandlers(context) }
         if exchange(&isDecisionDue, with: false) { decide() }
         relay()
     }
 
-    private func scheduleTurn() {
+    private func scheduleTurn(penalty: Int = 0) {
         guard !isScheduled, let loop = front.confined else { return }
         isScheduled = true
-        loop.input.enqueue(self, waitingBytes: held.readableBytes)
+        loop.input.enqueue(self, waitingBytes: held.readableBytes + penalty)
     }
 
     /// Passes requests to the HTTP handlers. Stops at the first upgrade or invalid request.
@@ -204,10 +215,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 passToHTTP(ready)
                 return scheduleTurn()
             }
-            guard framing.isInsideRequest || requests - responses < Self.pipelineLimit else {
-                isPaused = true
-                return passToHTTP(ready)
-            }
+            let earlierFraming = framing
             let limit = framing.isInsideRequest ? Self.bytesAtOnce : held.readableBytes
             let step = held.withUnsafeReadableBytes {
                 framing.next(UnsafeRawBufferPointer(rebasing: $0[ready...].prefix(limit)))
@@ -222,6 +230,11 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 guard passEarlierRequests(&ready) else { return }
                 held.moveReaderIndex(forwardBy: count)
             case .head(let head, let count):
+                guard responses >= requests else {
+                    framing = earlierFraming
+                    isPaused = true
+                    return passToHTTP(ready)
+                }
                 if let request = negotiator?.upgradeRequest(head) {
                     guard passEarlierRequests(&ready) else { return }
                     guard !isInputClosed else { return stopAcceptingRequests() }
@@ -446,7 +459,7 @@ extension HTTPRelay: ScheduledInput {
         resumeReading()
     }
 
-    func endTurn() { if isInputClosed, !isScheduled { stopAcceptingRequests() } }
+    func endTurn() { if isInputClosed, !continuesAfterHalfClose { stopAcceptingRequests() } }
 }
 
 extension HTTPRelay: HTTPStreamTransport {
@@ -492,14 +505,9 @@ extension HTTPRelay: HTTPStreamTransport {
     func streamEndedResponse() {
         responses += 1
         if responses >= requests { unansweredBytes = 0 }
-        sendContinue()
         if isPaused, case .relaying = stage {
             isPaused = false
-            // The HTTP handlers are in the middle of a write. Let the write return before passing on more requests.
-            context?.eventLoop.assumeIsolated().execute {
-                self.advance()
-                self.resumeReading()
-            }
+            scheduleTurn(penalty: Self.pipeliningPenalty)
         }
         guard isWaiting, responses == requests else { return }
         // Do not call `awaitEarlierResponses` directly. It can shut down the HTTP handlers, and they are still in the

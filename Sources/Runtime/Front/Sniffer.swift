@@ -14,6 +14,9 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
     typealias InboundOut = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
+    /// An upgrade request up to this size never waits. Checking it is cheap, and waiting would need a channel.
+    private static let cheapHeadBytes = 1_024
+
     private let loop: FrontLoop
     private let shared: FrontShared
     private let isSecure: Bool
@@ -146,7 +149,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
                     hand(UnsafeRawBufferPointer(rebasing: input[consumed...]), to: connection())
                 }
             }
-            guard consumed > InputScheduler.cheapHTTPBytes else { return decide() }
+            guard consumed > Self.cheapHeadBytes else { return decide() }
             // Checking a large request head can take milliseconds. If the loop has no time for that now, pass the
             // request to the `HTTPRelay`. The relay can do the WebSocket upgrade later.
             if !loop.input.runIfTimeIsLeft(decide) { handToHTTP(input) }

@@ -20,8 +20,6 @@ protocol ScheduledInput: AnyObject {
 /// ``immediateLimit`` on input. After that, connections buffer their input and wait in an ``InputQueue``. The loop
 /// works through the queue, and pauses regularly to serve its sockets, timers and output.
 final class InputScheduler {
-    /// HTTP input up to this size is cheap, and never waits.
-    static let cheapHTTPBytes = 1_024
     /// How much time one iteration of the event loop may spend on newly arrived input. Any further input is postponed.
     private static let immediateLimit = TimeAmount.milliseconds(20)
     /// How long the event loop processes postponed input before it pauses for other work.
