@@ -78,6 +78,22 @@ struct ReadingTurnTests {
         bench.close(other)
     }
 
+    @Test("takes the same number of turns wherever a list begins and ends", arguments: ["0", "c", "z"], [1, 100])
+    func listsInEqualTurns(after: String, limit: Int) {
+        var settings = ShardSettings()
+        settings.topics.namesPerTurn = 2
+        let bench = Bench(settings: settings)
+        for name in ["a", "b", "c", "d", "e", "f", "g"] { bench.create(name) }
+        let client = bench.open(0)
+        _ = bench.lines(client)
+        bench.send(.listTopics(Command.ListTopics(limit: limit, after: topic(after))), from: client)
+        for _ in 0..<3 {
+            #expect(bench.lines(client).isEmpty)
+            bench.run { $0.advance(to: bench.now, into: &$1) }
+        }
+        #expect(bench.lines(client).count == 1)
+    }
+
     @Test("may begin at places in topics that are not known yet, but the node remembers so many of them only")
     func places() {
         var settings = ShardSettings()

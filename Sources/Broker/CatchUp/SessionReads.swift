@@ -10,7 +10,7 @@ package struct SessionReads<Job> {
         /// The total size of the request data in the queued jobs, in bytes.
         var byteCount = 0
         var runningCount = 0
-        /// The number of topic names that `listTopics` has scanned for this session since its last pause. Long scans
+        /// The number of topic names that `listTopics` has charged to this session since its last pause. Long scans
         /// pause regularly so that other sessions can run.
         var namesChecked = 0
 

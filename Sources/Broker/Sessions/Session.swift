@@ -192,4 +192,8 @@ struct TopicListing {
     /// The last topic name that the listing has looked at so far; nil before the first name.
     var last: TopicName?
     var found: [TopicDefinition] = []
+    /// Whether more topics follow those in `found`; nil until the scan has ended.
+    var hasMore: Bool?
+    /// How many names the session has been charged for. The reply waits until this reaches the number of all topics.
+    var chargedNames = 0
 }

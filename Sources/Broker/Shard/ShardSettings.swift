@@ -153,7 +153,7 @@ package struct ShardSettings: Sendable {
         /// default 256, which takes about a millisecond.
         package var perTurn = 256
         /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
-        /// connections; default 10,000.
+        /// connections; default 10,000. The request that reaches the limit can exceed it by as many names again.
         package var namesPerTurn = 10_000
     }
 

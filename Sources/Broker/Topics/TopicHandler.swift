@@ -238,17 +238,40 @@ package final class TopicHandler {
 
     /// Continues to list topics. It scans only a limited number of names at a time, so that other sessions can run.
     ///
+    /// Every listing is charged for all names, and pauses as often as a scan of all names would. A client can see the
+    /// pauses in the order of its replies. If they depended on the names that were really scanned, the client could
+    /// count the hidden names after any text, and so find each name by binary search.
+    ///
     /// - Returns: whether the listing is finished.
     private func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Bool
     {
-        let (list, connection) = (listing.list, context.sessions[sessionIndex].connection)
-        let limit = context.settings.topics.namesPerTurn - context.sessions[sessionIndex].reads.namesChecked
-        var (count, more) = (0, false)
+        let (limit, total) = (context.settings.topics.namesPerTurn, context.topics.names.count)
+        guard context.sessions[sessionIndex].reads.namesChecked < limit else { return false }
+        if listing.hasMore == nil { scanNames(for: &listing, limit: limit, sessionIndex) }
+        let charge = min(limit, max(0, total - listing.chargedNames))
+        listing.chargedNames += charge
+        context.sessions[sessionIndex].reads.countCheckedNames(charge)
+        guard let more = listing.hasMore, listing.chargedNames >= total else { return false }
+        let connection = context.sessions[sessionIndex].connection
+        context.sessions.completeDeferredReply(of: connection)
+        guard context.canAffordReply(ofBytes: listing.found.count * Self.listedTopicBytes) else {
+            turn.refuse(.shortOfMemory, connection, listing.reference)
+            return true
+        }
+        turn.answer(.topics(listing.found, more: more), connection, listing.reference)
+        return true
+    }
+
+    /// Checks up to `limit` more names, and adds the matching topics that the session may read to the listing.
+    private func scanNames(for listing: inout TopicListing, limit: Int, _ sessionIndex: SessionIndex) {
+        let list = listing.list
+        var (count, more, isPaused) = (0, false, false)
         var (last, found) = (listing.last, listing.found)
         context.topics.names.forEach(from: TopicName.Position(last)) { name in
             guard name != last else { return true }
-            guard count < limit else { return false }
+            isPaused = count == limit
+            if isPaused { return false }
             count += 1
             if list.filter?.matches(name) ?? true, let topic = context.topics.index(of: name),
                 let definition = context.topics[ifKnown: topic]?.definition,
@@ -261,16 +284,8 @@ package final class TopicHandler {
             last = name
             return true
         }
-        context.sessions[sessionIndex].reads.countCheckedNames(count)
         (listing.last, listing.found) = (last, found)
-        guard more || count < limit else { return false }
-        context.sessions.completeDeferredReply(of: connection)
-        guard context.canAffordReply(ofBytes: found.count * Self.listedTopicBytes) else {
-            turn.refuse(.shortOfMemory, connection, listing.reference)
-            return true
-        }
-        turn.answer(.topics(found, more: more), connection, listing.reference)
-        return true
+        if !isPaused { listing.hasMore = more }
     }
 
     func describeTopic(

@@ -9,8 +9,11 @@ struct TopicNames {
     /// The topics, sorted by name and split into non-empty arrays. The arrays store each topic's ``TopicDefinition``
     /// instead of its name. This saves memory: a definition is just a reference, a third of the size of a name.
     private var pieces: [[TopicDefinition]] = []
+    /// The number of names.
+    private(set) var count = 0
 
     mutating func insert(_ topic: TopicDefinition) {
+        count += 1
         guard !pieces.isEmpty else { return pieces.append([topic]) }
         let piece = min(Self.position(in: pieces) { $0.last!.name < topic.name }, pieces.count - 1)
         pieces[piece].insert(topic, at: Self.position(in: pieces[piece]) { $0.name < topic.name })
@@ -23,6 +26,7 @@ struct TopicNames {
 
     mutating func remove(_ name: TopicName) {
         guard let (piece, index) = location(of: name) else { return }
+        count -= 1
         pieces[piece].remove(at: index)
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
     }
