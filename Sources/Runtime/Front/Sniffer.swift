@@ -1,4 +1,5 @@
 import Dialects
+import Glibc
 import NIOCore
 import WebSocket
 
@@ -136,10 +137,15 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         }
         let limit = loop.settings.admission.headLimit
         guard endsLine || input.count >= limit else { return }
+        let lines = loop.settings.admission.headFieldLimit
+        // Parsing never waits for a turn, so it must not get thousands of lines.
+        if input.count > Self.cheapHeadBytes, Self.hasMoreFields(than: lines, in: input) {
+            stopSniffing()
+            return refuseHead("\(lines) header lines")
+        }
         do throws(HeadError) {
             guard let (head, consumed) = try RequestHead.parse(input, limit: limit) else { return }
             stopSniffing()
-            let lines = loop.settings.admission.headFieldLimit
             guard head.fields.count <= lines else { return refuseHead("\(lines) header lines") }
             func decide() {
                 guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(input) }
@@ -158,6 +164,22 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
             if case .tooLarge = error { return refuseHead("\(limit) bytes") }
             handToHTTP(input)
         }
+    }
+
+    /// Whether a request head, which may be incomplete, has more than `limit` header lines.
+    private static func hasMoreFields(than limit: Int, in input: UnsafeRawBufferPointer) -> Bool {
+        guard let base = input.baseAddress else { return false }
+        // The request line is not a header.
+        var (start, fieldCount) = (0, -1)
+        while fieldCount <= limit {
+            guard let lineFeed = memchr(base + start, 0x0A, input.count - start) else { return false }
+            let end = base.distance(to: UnsafeRawPointer(lineFeed))
+            // The parser also stops at an empty line, and at a line that does not end with CRLF.
+            guard end - start > 1, input[end - 1] == 0x0D else { return false }
+            start = end + 1
+            fieldCount += 1
+        }
+        return true
     }
 
     private func refuseHead(_ limit: String) {
