@@ -6,12 +6,30 @@ import NIOCore
 ///
 /// A step runs at once if no other connection is waiting and the loop has not used up its time slice for handshakes.
 final class HandshakeScheduler {
+    /// See ``isOverloaded``.
+    private static let excessLimit = Duration.milliseconds(20)
+    /// The most that one read adds to ``excess``. A read also seems slow if the system interrupts the thread.
+    private static let excessPerRead = Duration.milliseconds(1)
+
     private let pause: LoopPause
     private var queue = HandshakeQueue<NetworkAddress?, TLSThrottle>()
     private var isRunning = false
+    /// How much longer than normal decryption the reads have taken since the last pause.
+    private var excess = Duration.zero
 
     init(pause: LoopPause) {
         self.pause = pause
+    }
+
+    /// Whether slow reads have used up their time, so that established connections must wait for the scheduler too.
+    fileprivate var isOverloaded: Bool { excess > Self.excessLimit }
+
+    /// Records that a read took `time` longer than normal decryption.
+    fileprivate func countExcess(_ time: Duration) {
+        // An occasional slow read is not worth a timer.
+        let isResetDue = excess > Self.excessPerRead
+        excess += min(time, Self.excessPerRead)
+        if !isResetDue, excess > Self.excessPerRead { pause.then { self.excess = .zero } }
     }
 
     fileprivate func schedule(_ connection: TLSThrottle, from address: NetworkAddress?, isAnswered: Bool) {
@@ -43,6 +61,10 @@ final class HandshakeScheduler {
 /// A client can still cause expensive TLS work after the handshake, by sending key updates (RFC 8446 §4.6.3). So if a
 /// read was expensive, the next read must wait for the scheduler again. Renegotiation is not a risk, because BoringSSL
 /// refuses it on servers.
+///
+/// Postponing reads is not enough: many connections can each have one expensive read, and SwiftNIO reads all remaining
+/// input when a client closes its side. So while the scheduler is overloaded, input is buffered as in the handshake. It
+/// is dropped if the client closes before its turn.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -56,6 +78,9 @@ final class TLSThrottle: ChannelDuplexHandler {
     /// A read counts as expensive if TLS needs more than this time to process it. Normal decryption takes only a
     /// fraction of this time, even for the largest read.
     private static let expensiveRead = Duration.microseconds(250)
+
+    /// A generous estimate of the time to decrypt ordinary records. Key updates take about 75 ns per byte.
+    private static func normalTime(for byteCount: Int) -> Duration { .nanoseconds(20_000 + 8 * byteCount) }
 
     private let scheduler: HandshakeScheduler
     private let front: FrontPort
@@ -89,7 +114,8 @@ final class TLSThrottle: ChannelDuplexHandler {
 
     /// The approximate memory that TLS needs for this connection, in bytes.
     var heldBytes: Int {
-        output.heldBytes(besides: context?.channel.unsentBytes ?? 0) + (sniffer == nil ? 0 : Self.handshakeBytes)
+        let inputBytes = sniffer == nil ? (held?.readableBytes ?? 0) : Self.handshakeBytes
+        return output.heldBytes(besides: context?.channel.unsentBytes ?? 0) + inputBytes
     }
 
     fileprivate var isOpen: Bool { context != nil }
@@ -103,6 +129,12 @@ final class TLSThrottle: ChannelDuplexHandler {
         context.fireChannelInactive()
     }
 
+    func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
+        // The buffer may now hold megabytes, which is too much for one step.
+        if case ChannelEvent.inputClosed = event { held = nil }
+        context.fireUserInboundEventTriggered(event)
+    }
+
     private func end() { (context, sniffer, held) = (nil, nil, nil) }
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
@@ -112,7 +144,9 @@ final class TLSThrottle: ChannelDuplexHandler {
         let inputBytes = bytes.readableBytes + (sniffer == nil ? 0 : Self.handshakeBytes)
         front.confined?.checkMemory(afterReadingFrom: context.channel, holding: inputBytes, unfinished: 0)
         guard isOpen else { return }
-        guard sniffer == nil else {
+        // A read that does not fill the smallest buffer is cheap, and has emptied the socket.
+        let mustWait = bytes.readableBytes >= TransientReceiveAllocator.least && scheduler.isOverloaded
+        guard sniffer == nil, held == nil, !mustWait else {
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }
@@ -120,6 +154,8 @@ final class TLSThrottle: ChannelDuplexHandler {
         // `channelReadComplete`.
         let time = Self.time { context.fireChannelRead(data) }
         if time > Self.expensiveRead { debt += time }
+        let excess = time - Self.normalTime(for: bytes.readableBytes)
+        if excess > .zero { scheduler.countExcess(excess) }
     }
 
     func channelReadComplete(context: ChannelHandlerContext) {
