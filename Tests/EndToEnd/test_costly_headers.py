@@ -10,6 +10,7 @@ from cluster import Cluster, eventually
 from crowd import frame, raw
 from loop_probes import loop_cpu_seconds, probed_loops
 from test_eviction import send
+from test_large_fan_out import next_text
 
 NAME = "k" * 4_000
 LONG_TOPIC = "long/" + ("a" + "\u0301" * 60 + "\u0323" * 60) * 270
@@ -84,3 +85,35 @@ def test_a_long_mqtt_name_costs_little_for_subscribers_that_do_not_get_it(node, 
             clients.append(stack.enter_context(closing(mqtt.Client(node, properties=properties))))
             clients[-1].subscribe("long/#", 1)
         assert cost(LONG_TOPIC) < 5 * (publishing + cost("long/short"))
+
+
+@pytest.mark.parametrize("cause, clients", [("message", 100), ("deletion", 400)])
+def test_a_loop_answers_pings_during_one_small_notice_for_many_subscriptions(node, cause, clients):
+    def notify():
+        if cause == "deletion":
+            node.call("DELETE", "/api/v1/topics/t")
+        else:
+            with closing(mqtt.Client(node)) as client:
+                headers = b"".join(b"\x26" + mqtt.field(f"{number:x}") + mqtt.field("") for number in range(60))
+                client.publish("t", b"1", properties=headers)
+        for stream in streams:
+            assert len({json.loads(next_text(stream))["id"] for _ in range(100)}) == 100
+
+    with ExitStack() as stack:
+        streams = []
+        for client in range(clients):
+            wire, stream = raw(node, "/graphql/ws", "Sec-WebSocket-Protocol: graphql-transport-ws")
+            stack.enter_context(wire)
+            streams.append(stack.enter_context(stream))
+            send(wire, type="connection_init")
+            next_text(stream)
+            for number in range(100):
+                query = f'subscription {{ messages(topic: "t") {{ a{client}_{number}: headers b: headers }} }}'
+                send(wire, type="subscribe", id=str(number), payload={"query": query})
+            send(wire, type="ping")
+            assert json.loads(next_text(stream)) == {"type": "pong"}
+        eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == clients * 100)
+        with probed_loops(node, 1) as delays:
+            total = loop_cpu_seconds(node, notify)
+        # On a fast machine, the loop's first 50 ms are a large part of the total.
+        assert max(delay for delay, _ in delays) < 0.05 + total / 2

@@ -10,6 +10,8 @@ enum SystemTime {
     case sinceBoot
     /// Like `monotonic`, but advances only with the kernel's tick, every 1 to 10 ms. Reading it costs almost nothing.
     case coarse
+    /// The CPU time of the calling thread. Reading it needs a system call.
+    case thread
 }
 
 /// Reads a clock, in nanoseconds.
@@ -21,6 +23,7 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
         case .realtime: CLOCK_REALTIME
         case .sinceBoot: CLOCK_BOOTTIME
         case .coarse: CLOCK_MONOTONIC_COARSE
+        case .thread: CLOCK_THREAD_CPUTIME_ID
         }
     let result = clock_gettime(number, &reading)
     precondition(result == 0, "the clock is unavailable")

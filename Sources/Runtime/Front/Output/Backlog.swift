@@ -98,6 +98,16 @@ extension ClientConnection {
             loop.outputBudget.countRead(item.record.payloadCount)
             startBacklogIfLoopIsBusy()
         }
+        // A loop can have far more branches than connections, so even one small notice for each can take seconds.
+        if session != self.connection, transport != nil {
+            switch notice {
+            case .event, .gap, .cursor, .subscriptionEnded:
+                loop.outputBudget.countBranchNotice()
+                loop.scheduleFlush()
+                startBacklogIfLoopIsBusy()
+            default: break
+            }
+        }
         guard isCongested || backlog != nil, let connection else { return true }
         guard backlog?.entries.count ?? 0 < Backlog.entryLimit else {
             close(code: 1008, "too slow: more than \(Backlog.entryLimit) notices are unread")

@@ -1,4 +1,4 @@
-/// Limits the work that an event loop does for the receivers of large messages between two flushes.
+/// Limits the work that an event loop does between two flushes for the receivers of large messages, and for branches.
 ///
 /// A message may have to be rendered, encrypted or copied once for each receiver. When the budget is used up, the
 /// remaining receivers get the message through their ``Backlog``, which the loop writes with breaks.
@@ -12,12 +12,20 @@ struct OutputBudget {
     private static var bytesPerBroadcast: Int { 256 << 20 }
     /// Smaller messages do not count, because their size adds little to the fixed cost of a receiver.
     private static var largeBytes: Int { 4_096 }
+    /// The CPU time after which notices for branches must wait: 50 ms. Their cost depends on what the client has
+    /// selected, so their size says little about it.
+    private static var nanosecondsPerTick: Int64 { 50_000_000 }
+    private static var noticesPerClockReading: Int { 64 }
 
     // Reading and writing count separately, so that a rendered message does not use the budget twice.
     private var readBytes = 0
     private var writtenBytes = 0
+    private var branchNotices = 0
+    /// In the thread's CPU time. The first reading of the clock sets it.
+    private var deadline = Int64.max
+    private var isLate = false
 
-    var isUsedUp: Bool { max(readBytes, writtenBytes) > Self.bytesPerTick }
+    var isUsedUp: Bool { isLate || max(readBytes, writtenBytes) > Self.bytesPerTick }
 
     /// Whether frames are large on average, or are more than a batch of small frames can be.
     static func isLarge(_ byteCount: Int, frames: Int) -> Bool {
@@ -32,6 +40,15 @@ struct OutputBudget {
     /// Counts bytes that the loop reads to render a message for one receiver.
     mutating func countRead(_ byteCount: Int) {
         if Self.isLarge(byteCount, frames: 1) { readBytes += byteCount }
+    }
+
+    /// Counts a notice for a branch. The caller must schedule a flush, which ends the measurement.
+    mutating func countBranchNotice() {
+        branchNotices += 1
+        guard branchNotices.isMultiple(of: Self.noticesPerClockReading), !isLate else { return }
+        let now = nanoseconds(of: .thread)
+        deadline = min(deadline, now + Self.nanosecondsPerTick)
+        isLate = now > deadline
     }
 
     /// Counts bytes that the loop writes for one receiver.
