@@ -499,6 +499,7 @@ extension HTTPRelay: HTTPStreamTransport {
     func streamCloses(_ mode: CloseMode, promise: EventLoopPromise<Void>?) {
         guard let context else { return promise?.fail(ChannelError.alreadyClosed) ?? () }
         if case .input = mode {} else { ignoreRequests() }
+        if case .output = mode { return context.closeOutput(promise: promise) }
         context.close(mode: mode, promise: promise)
     }
 

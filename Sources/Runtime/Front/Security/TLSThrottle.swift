@@ -104,6 +104,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     /// Whether a read from the socket is postponed until the scheduler runs this connection's next step.
     private var isReadHeld = false
     private var output = EncryptedOutput()
+    /// The flushes and closes that wait for the end of ``postponingSocketCalls(during:)``; nil outside that method.
+    private var postponedCalls: [() -> Void]?
 
     init(scheduler: HandshakeScheduler, front: FrontPort, address: NetworkAddress?, sniffer: Sniffer) {
         self.scheduler = scheduler
@@ -183,6 +185,26 @@ final class TLSThrottle: ChannelDuplexHandler {
         context.write(NIOAny(bytes), promise: promise)
     }
 
+    func flush(context: ChannelHandlerContext) {
+        guard postponedCalls != nil else { return context.flush() }
+        postponedCalls?.append { context.flush() }
+    }
+
+    func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
+        guard postponedCalls != nil else { return context.close(mode: mode, promise: promise) }
+        postponedCalls?.append { context.close(mode: mode, promise: promise) }
+    }
+
+    /// Runs `work`, and flushes or closes the socket only afterwards.
+    fileprivate func postponingSocketCalls(during work: () -> Void) {
+        guard postponedCalls == nil else { return work() }
+        postponedCalls = []
+        work()
+        let calls = postponedCalls ?? []
+        postponedCalls = nil
+        for call in calls { call() }
+    }
+
     /// Passes the buffered input to TLS, and resumes reading from the socket.
     ///
     /// - Returns: the time that the scheduler must charge to this connection. It is the processing time of this input,
@@ -209,5 +231,19 @@ final class TLSThrottle: ChannelDuplexHandler {
         let start = NIODeadline.now()
         work()
         return .nanoseconds((NIODeadline.now() - start).nanoseconds)
+    }
+}
+
+extension ChannelHandlerContext {
+    /// Closes the sending side. Use this instead of `close(mode: .output)` on a channel that may use TLS.
+    ///
+    /// NIOSSL flushes its `close_notify`, and then overwrites its state. If that flush fails, SwiftNIO reads the
+    /// remaining input and closes the channel in between. NIOSSL's shutdown timer can then find an impossible state,
+    /// and trap. So the flush waits until NIOSSL has returned.
+    func closeOutput(promise: EventLoopPromise<Void>?) {
+        guard let throttle = try? pipeline.syncOperations.handler(type: TLSThrottle.self) else {
+            return close(mode: .output, promise: promise)
+        }
+        throttle.postponingSocketCalls(during: { self.close(mode: .output, promise: promise) })
     }
 }

@@ -75,7 +75,7 @@ enum Transport {
     func closeOutput() {
         switch self {
         case .bare(let socket): socket.closeOutput()
-        case .channel(let context): context.close(mode: .output, promise: nil)
+        case .channel(let context): context.closeOutput(promise: nil)
         }
     }
 
