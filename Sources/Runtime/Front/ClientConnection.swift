@@ -263,7 +263,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     func updateCongestion() {
         guard let connection, stage == .open, let isWritable = transport?.isWritable else { return }
         if isWritable { resumeBacklog() }
-        let isBehind = isCongested ? backlog != nil : backlog?.isLong == true
+        let isBehind = isCongested ? backlog != nil : backlog?.isLong(among: loop.backlogs.count) == true
         guard isCongested != (isBehind || !isWritable) else { return }
         unreadPresenceEvents = 0
         isCongested.toggle()

@@ -12,12 +12,15 @@ import NIOCore
 /// encode a message once per subscription. So the backlog keeps the messages unencoded, and stores each payload only
 /// once.
 ///
-/// A backlog cannot grow without limit. Once it ``isLong``, the client is congested, and gets at most one more batch of
+/// A backlog cannot grow without limit. Once it is long, the client is congested, and gets at most one more batch of
 /// deliveries. ``entryLimit`` limits the notices about subscriptions. Replies and presence events have their own
 /// limits.
 final class Backlog {
     /// 2 MiB. Once more bytes than this are queued for a client, further messages wait unencoded in a backlog.
     static let threshold = 2 << 20
+    /// The memory for the entries of all backlogs that wait for one loop, without their payloads: 16 MiB. A client that
+    /// exceeds its share is congested.
+    private static let entryBytesPerLoop = 16 << 20
     /// A client with this many entries in its backlog is disconnected. The limit is needed because even a congested
     /// client keeps getting notices, for example about changed permissions.
     fileprivate static let entryLimit = 250_000
@@ -63,7 +66,12 @@ final class Backlog {
     var byteCount: Int { entries.reduce(0) { count, entry in count + entry.byteCount(measuring: { $0.count }) } }
 
     /// Whether the client must count as congested, even if its socket has room.
-    var isLong: Bool { waitingBytes > Self.threshold }
+    ///
+    /// - Parameter backlogCount: how many backlogs wait for the loop. They share ``entryBytesPerLoop`` equally.
+    func isLong(among backlogCount: Int) -> Bool {
+        let entryBytes = entries.count * MemoryLayout<Entry>.stride
+        return waitingBytes > Self.threshold || entryBytes * backlogCount > Self.entryBytesPerLoop
+    }
 
     /// Marks the output that was just added as a reply.
     func markLastAsReply() {

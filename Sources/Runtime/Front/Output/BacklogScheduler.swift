@@ -20,6 +20,9 @@ final class BacklogScheduler {
     /// Whether many connections wait for their turn.
     var isBehind: Bool { waiting.count > Self.longQueue }
 
+    /// The number of connections that wait for their turn.
+    var count: Int { waiting.count }
+
     func append(_ client: ClientConnection) {
         waiting.append(client)
         schedule()
