@@ -16,6 +16,7 @@ from cluster import LIMIT, eventually
 from crowd import raw
 from test_floods import dial
 from test_tls import Secure
+from wire import masked
 
 COUNT = 60
 KEY_UPDATE = b"\x18\0\0\1\0\x16"
@@ -69,7 +70,8 @@ def test_input_with_many_key_updates_needs_a_turn(tmp_path, closes):
                 plain = stack.enter_context(socket.socket(fileno=os.dup(wire.fileno())))
                 plain.settimeout(LIMIT)
                 inputs.append((plain, between_key_updates(data, wire.cipher()[0], bytes.fromhex(secret))))
-        eventually("all have subscribed", lambda: subscriptions() == COUNT)
+        honest, _ = map(stack.enter_context, raw(node, "/live?topics=open", dial=connect))
+        eventually("all have subscribed", lambda: subscriptions() == COUNT + 1)
         # The loop must find all input at once, however slowly this process runs.
         node.process.send_signal(signal.SIGSTOP)
         try:
@@ -78,8 +80,11 @@ def test_input_with_many_key_updates_needs_a_turn(tmp_path, closes):
                 plain.sendall(records)
                 if closes:
                     plain.shutdown(socket.SHUT_WR)
+            honest.sendall(masked(0x81, b'{"method":"create-topic","attributes":{"name":"honest"}}'.ljust(3_000)))
+            honest.shutdown(socket.SHUT_WR)
         finally:
             node.process.send_signal(signal.SIGCONT)
+        eventually("the honest request has run", lambda: node.call("GET", "/api/v1/topics/honest")[0] == 200)
         if closes:
             eventually("all sessions have ended", lambda: subscriptions() == 0)
             assert created() < COUNT

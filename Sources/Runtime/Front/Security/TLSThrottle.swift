@@ -21,7 +21,7 @@ final class HandshakeScheduler {
         self.pause = pause
     }
 
-    /// Whether slow reads have used up their time, so that established connections must wait for the scheduler too.
+    /// Whether slow reads have used up their time, so that further costly input must wait for the scheduler too.
     fileprivate var isOverloaded: Bool { excess > Self.excessLimit }
 
     /// Records that a read took `time` longer than normal decryption.
@@ -63,8 +63,8 @@ final class HandshakeScheduler {
 /// refuses it on servers.
 ///
 /// Postponing reads is not enough: many connections can each have one expensive read, and SwiftNIO reads all remaining
-/// input when a client closes its side. So while the scheduler is overloaded, input is buffered as in the handshake. It
-/// is dropped if the client closes before its turn.
+/// input when a client closes its side. So while the scheduler is overloaded, costly input is buffered as in the
+/// handshake. It is dropped if the client closes before its turn.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -78,6 +78,9 @@ final class TLSThrottle: ChannelDuplexHandler {
     /// A read counts as expensive if TLS needs more than this time to process it. Normal decryption takes only a
     /// fraction of this time, even for the largest read.
     private static let expensiveRead = Duration.microseconds(250)
+
+    /// How much input is decrypted between two readings of the clock while the scheduler is overloaded.
+    private static let sliceBytes = 2_048
 
     /// A generous estimate of the time to decrypt ordinary records. Key updates take about 75 ns per byte.
     private static func normalTime(for byteCount: Int) -> Duration { .nanoseconds(20_000 + 8 * byteCount) }
@@ -146,18 +149,34 @@ final class TLSThrottle: ChannelDuplexHandler {
         let inputBytes = bytes.readableBytes + (sniffer == nil ? 0 : Self.handshakeBytes)
         front.confined?.checkMemory(afterReadingFrom: context.channel, holding: inputBytes, unfinished: 0)
         guard isOpen else { return }
-        // A read that does not fill the smallest buffer is cheap, and has emptied the socket.
-        let mustWait = bytes.readableBytes >= TransientReceiveAllocator.least && scheduler.isOverloaded
-        guard sniffer == nil, held == nil, !mustWait else {
+        guard sniffer == nil, held == nil else {
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }
+        if scheduler.isOverloaded, bytes.readableBytes > Self.sliceBytes { return decryptWhileCheap(bytes, context) }
         // `time` includes only the TLS work. NIOSSL passes the decrypted bytes to the next handler later, in
         // `channelReadComplete`.
         let time = Self.time { context.fireChannelRead(data) }
         if time > Self.expensiveRead { debt += time }
         let excess = time - Self.normalTime(for: bytes.readableBytes)
         if excess > .zero { scheduler.countExcess(excess) }
+    }
+
+    /// Decrypts input in slices. If it turns out to be far costlier than ordinary records, the rest waits for a turn.
+    private func decryptWhileCheap(_ bytes: ByteBuffer, _ context: ChannelHandlerContext) {
+        // Use CPU time, so that an interrupted thread does not make an honest client look costly.
+        let start = nanoseconds(of: .thread)
+        var rest = bytes
+        while isOpen, rest.readableBytes > 0 {
+            let allowance = Self.expensiveRead + Self.normalTime(for: bytes.readableBytes - rest.readableBytes) * 2
+            guard Duration.nanoseconds(nanoseconds(of: .thread) - start) <= allowance,
+                let slice = rest.readSlice(length: min(rest.readableBytes, Self.sliceBytes))
+            else {
+                held = rest
+                return
+            }
+            context.fireChannelRead(wrapInboundOut(slice))
+        }
     }
 
     func channelReadComplete(context: ChannelHandlerContext) {
