@@ -147,3 +147,15 @@ struct PageLimits {
         usedBytes += Int(size)
     }
 }
+
+extension MessageIndex {
+    /// The number of bytes that a message uses of a page which may contain rows that its reader must not see.
+    ///
+    /// A reader can find out where a page ends, and so measure the hidden rows on it. In a table with private rows, the
+    /// cost is therefore rounded up to a power of two, and to at least 1 KiB.
+    func pageCost(of entry: Entry) -> UInt32 {
+        guard rows.isRestricted else { return entry.pageCost }
+        let bits = UInt32.bitWidth - (max(entry.pageCost, 1_024) - 1).leadingZeroBitCount
+        return UInt32(clamping: UInt64(1) << bits)
+    }
+}

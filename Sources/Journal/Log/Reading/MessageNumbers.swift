@@ -98,8 +98,8 @@ struct MessageNumbers {
         while let index = next.indices.filter({ next[$0] > 0 }).max(by: { last($0).sequence < last($1).sequence }) {
             let entry = last(index)
             if !entry.isExpired(at: now), entry.flags.isDisjoint(with: [.hiddenFromSubscribers, .damaged]) {
-                guard limits.hasRoom(for: entry.pageCost) else { break }
-                limits.countMessage(entry.pageCost)
+                guard limits.hasRoom(for: topic.pageCost(of: entry)) else { break }
+                limits.countMessage(topic.pageCost(of: entry))
                 count += 1
             }
             first = entry.sequence

@@ -83,13 +83,13 @@ struct SubscriberReader {
         while let index = nextWalk(), let entry = walks[index].entry {
             let number = walks[index].partition
             if isShown(entry) {
-                guard limits.hasRoom(for: entry.pageCost), !(reader.isExhausted && limits.mayEndEarly) else {
+                guard limits.hasRoom(for: topic.pageCost(of: entry)), !(reader.isExhausted && limits.mayEndEarly) else {
                     page.more = true
                     break
                 }
                 reportGap(of: index, before: entry.offset)
                 if try reader.add(entry) {
-                    limits.countMessage(entry.pageCost)
+                    limits.countMessage(topic.pageCost(of: entry))
                 } else {
                     reportLost(entry, in: number)
                     damaged.append((number, entry.sequence))
