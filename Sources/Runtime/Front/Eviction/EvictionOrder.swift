@@ -36,12 +36,14 @@ package enum EvictionOrder {
     /// Returns the indexes of the connections to close when the node's memory use (`used`) exceeds `limit`. The aim is
     /// to reduce the use to 90% of the limit.
     ///
-    /// - Parameter isEmergency: see ``MemoryEmergency``.
+    /// - Parameters:
+    ///   - isEmergency: see ``MemoryEmergency``.
+    ///   - overestimate: by what factor the estimates seem to exceed the memory that closing really frees.
     package static func choose(
-        among connections: [ConnectionMemory], used: Int, limit: Int, isEmergency: Bool
+        among connections: [ConnectionMemory], used: Int, limit: Int, isEmergency: Bool, overestimate: Int = 1
     ) -> [Int] {
         let excess = used - limit + limit / 10
-        let chosen = choose(among: connections, freeing: excess, reserve: limit / 16)
+        let chosen = choose(among: connections, freeing: excess * overestimate, reserve: limit / 16)
         guard chosen.isEmpty, isEmergency else { return chosen }
         // No connection was chosen, because their estimated sizes are too small to explain the memory shortage. But the
         // estimates can be far too low, and the node is about to run out of memory. So close large connections anyway.

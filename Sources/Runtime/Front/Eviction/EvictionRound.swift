@@ -59,8 +59,10 @@ struct EvictionRound {
 
     /// Returns the connections to close, in order.
     ///
-    /// - Parameter used: the node's current memory use in bytes.
-    func choose(used: Int) -> [Entry] {
+    /// - Parameters:
+    ///   - used: the node's current memory use in bytes.
+    ///   - overestimate: by what factor the estimates seem to exceed the memory that closing really frees.
+    func choose(used: Int, overestimate: Int) -> [Entry] {
         let entries = allEntries
         guard isComplete else {
             return chooseByGrowth(among: entries.filter { responsiveLoops.contains($0.loop) }, used: used)
@@ -69,7 +71,7 @@ struct EvictionRound {
         // growth. So cap `used` at its value from the start. The next round handles the growth.
         let chosen = EvictionOrder.choose(
             among: entries.map(\.candidate.memory), used: min(used, usedAtStart), limit: limit,
-            isEmergency: isEmergency && used > MemoryEmergency(limit: limit).threshold)
+            isEmergency: isEmergency && used > MemoryEmergency(limit: limit).threshold, overestimate: overestimate)
         return chosen.map { entries[$0] }
     }
 

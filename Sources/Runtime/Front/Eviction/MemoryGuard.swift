@@ -87,6 +87,7 @@ private struct MemoryWatch {
     /// How long memory use may stay at the critical level before the node refuses messages. During this time, the guard
     /// tries to free memory by closing connections.
     private static let evictionTime: Duration = .seconds(1)
+    private static let overestimateLimit = 1_024
 
     private let limit: Int
     private let gauge: MemoryGuard.Gauge
@@ -99,6 +100,11 @@ private struct MemoryWatch {
     private var lastResort: MemoryEmergency
     /// The current round of choosing connections to close, if it is still waiting for an event loop's memory estimates.
     private var openRound: EvictionRound?
+    /// The memory use at which the last complete round closed connections; nil if it closed none.
+    private var usedAtLastEviction: Int?
+    /// By what factor the estimates seem too high. A shared message counts for every connection that holds it, but is
+    /// freed only with the last one.
+    private var overestimate = 1
     private var nextWarning = MonotonicTime.zero
     /// Since when the memory use has been above ``MemoryEmergency/criticalLevel``; nil if it is lower.
     private var criticalSince: MonotonicTime?
@@ -158,6 +164,7 @@ private struct MemoryWatch {
         openRound = nil
         loops.discardAnswers()
         criticalSince = nil
+        usedAtLastEviction = nil
         lastResort = MemoryEmergency(limit: limit)
         pressure = .normal
     }
@@ -177,6 +184,16 @@ private struct MemoryWatch {
         logger.error(
             "the node is far above limits.memory-bytes: it refuses new messages; delete topics or give it more memory",
             metadata: ["used": "\(used)", "limit": "\(limit)"])
+    }
+
+    /// Doubles `overestimate` if the last round freed less than a quarter of the excess, and the node is still far
+    /// above its limit. Otherwise, the guard trusts the estimates again.
+    private mutating func updateOverestimate(used: Int) {
+        if let earlier = usedAtLastEviction, used > emergency.threshold, earlier - used < (earlier - limit) / 4 {
+            overestimate = min(2 * overestimate, Self.overestimateLimit)
+        } else {
+            overestimate = 1
+        }
     }
 
     /// Closes the connections that use the most memory, if the node is above its limit.
@@ -210,8 +227,10 @@ private struct MemoryWatch {
         }
         updatePressure(used: used, mayEvict: true)
         openRound = round.isComplete ? nil : round
-        var chosen = round.choose(used: used)
+        if round.isComplete { updateOverestimate(used: used) }
+        var chosen = round.choose(used: used, overestimate: overestimate)
         if round.isComplete {
+            usedAtLastEviction = chosen.isEmpty ? nil : used
             if chosen.isEmpty { updatePressure(used: used, mayEvict: false) }
             if pressure == .critical, lastResort.isReached(at: used) {
                 let ids = Set(chosen.map(\.candidate.id))
