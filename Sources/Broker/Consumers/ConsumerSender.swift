@@ -287,6 +287,8 @@ final class ConsumerSender {
         let receivers = consumers.receivers(ofMessageIn: name)
         let postponed =
             item.sequence < lag.overloadEnd ? postponedConsumers(among: receivers, item, topic, lag) : []
+        // The node accepts deletions in any shortage, so windows must not collect the deleted rows.
+        let isTooLarge = (message.formerPayload?.count ?? 0) > ConsumerLimits.smallBytes && !context.hasMemory(0)
         var skippedCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: item.record)
@@ -304,7 +306,7 @@ final class ConsumerSender {
             if consumer.reader.hasRead(message.offset, of: partition, in: name) { continue }
             guard admitMessage(in: name, to: consumer, &turn) else { continue }
             // Falling behind takes as much memory as the first delivery in a window.
-            let lacksMemory = !context.allowsGrowth() && consumer.window.byteCount > 0
+            let lacksMemory = isTooLarge || (!context.allowsGrowth() && consumer.window.byteCount > 0)
             let isPostponed = lacksMemory || (!postponed.isEmpty && postponed.contains(consumer.id))
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)

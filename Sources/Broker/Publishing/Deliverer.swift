@@ -171,6 +171,8 @@ final class Deliverer: RecordDeliverer {
         context.topics.appendToRecent(item, of: topic, within: context.settings)
         if !groups.isEmpty || context.topics[topic].holdsGroups { groups.offer(item, message, &turn) }
         if context.topics[topic].holdsConsumers { consumerHandler.mergeRecord(item, &turn) }
+        // Another thread has loaded a deleted row's last value, so this loop's memory checks have not counted it yet.
+        if let former = message.formerPayload { _ = context.hasMemory(former.count) }
         var checks = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, lag, &turn) : 0
         if item.isLost { return 0 }
         let deliveredBefore = context.counters[.delivered]

@@ -172,6 +172,13 @@ extension FrontLoop {
         }
     }
 
+    /// Evicts a client whose ``Backlog`` takes a deleted row's last value in a critical shortage. Nothing else limits
+    /// these values, because a deletion is a tiny request that the node accepts in any shortage.
+    func checkMemory(afterPostponing record: Record, for connection: ConnectionID) {
+        guard let former = record.message?.formerPayload, former.count >= Self.smallDeliveryBytes else { return }
+        if mustAvoidCopies() { evictSoon(connection) }
+    }
+
     /// Returns the body of a large event for a client, and how many of its bytes earlier receivers share. If the node
     /// has no memory for yet another copy of the message, evicts the client and returns nil.
     func bodyOrEvict(

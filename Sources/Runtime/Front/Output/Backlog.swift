@@ -133,6 +133,7 @@ extension ClientConnection {
             if backlog == nil { backlog = Backlog() }
             loop.excludeFromBatch(connection)
             addToBacklog(.notice(notice, session: session))
+            if case .event(let item) = notice { loop.checkMemory(afterPostponing: item.record, for: connection) }
             return false
         case .presence, .presenceCount, .typing:
             if isCongested { unreadPresenceEvents += 1 }
