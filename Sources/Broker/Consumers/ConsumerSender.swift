@@ -288,7 +288,9 @@ final class ConsumerSender {
         let postponed =
             item.sequence < lag.overloadEnd ? postponedConsumers(among: receivers, item, topic, lag) : []
         // The node accepts deletions in any shortage, so windows must not collect the deleted rows.
-        let isTooLarge = (message.formerPayload?.count ?? 0) > ConsumerLimits.smallBytes && !context.hasMemory(0)
+        let isTooLarge =
+            (message.formerPayload?.count ?? 0) > ConsumerLimits.smallBytes
+            && !context.hasMemory(RowDeletions.headroom(byteLimit: context.settings.waitingWriteBytes))
         var skippedCount = 0
         for consumer in receivers {
             turn.countReceivers(1, of: item.record)

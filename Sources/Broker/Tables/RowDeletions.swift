@@ -33,6 +33,10 @@ package struct RowDeletions {
         self.byteLimit = byteLimit
     }
 
+    /// How many bytes the node must be able to spare before a slow receiver may keep a deleted row. Further rows are
+    /// already being read or delivered when the node notices a shortage, and they need this room.
+    package static func headroom(byteLimit: Int) -> Int { byteLimit + byteLimit / 2 }
+
     /// Whether any writes to this table are waiting for a row to be deleted. New writes must then wait too.
     package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
 

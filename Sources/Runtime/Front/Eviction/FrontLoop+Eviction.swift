@@ -172,11 +172,14 @@ extension FrontLoop {
         }
     }
 
-    /// Evicts a client whose ``Backlog`` takes a deleted row's last value in a critical shortage. Nothing else limits
+    /// Evicts a client whose ``Backlog`` takes a deleted row's last value in a memory shortage. Nothing else limits
     /// these values, because a deletion is a tiny request that the node accepts in any shortage.
     func checkMemory(afterPostponing record: Record, for connection: ConnectionID) {
         guard let former = record.message?.formerPayload, former.count >= Self.smallDeliveryBytes else { return }
-        if mustAvoidCopies() { evictSoon(connection) }
+        let headroom = RowDeletions.headroom(byteLimit: settings.queueBytes)
+        // The first condition uses the last measurement, and so avoids a new one for each receiver.
+        guard mustAvoidCopies() || bufferGuard?.wouldBecomeCritical(adding: headroom) == true else { return }
+        if !hasMemory(for: headroom) { evictSoon(connection) }
     }
 
     /// Returns the body of a large event for a client, and how many of its bytes earlier receivers share. If the node
