@@ -30,6 +30,25 @@ def publish_repeated_header(node, name=NAME):
         assert client.publish("t", b"1", properties=(b"\x26" + mqtt.field(name) + mqtt.field("v")) * 250) < 0x80
 
 
+def graphql_subscribers(node, stack, clients, fields):
+    """Opens connections with 100 subscriptions each, and returns their streams. The first field gets a unique alias, so
+    that no two subscriptions share their output."""
+    streams = []
+    for client in range(clients):
+        wire, stream = raw(node, "/graphql/ws", "Sec-WebSocket-Protocol: graphql-transport-ws")
+        stack.enter_context(wire)
+        streams.append(stack.enter_context(stream))
+        send(wire, type="connection_init")
+        next_text(stream)
+        for number in range(100):
+            query = f'subscription {{ messages(topic: "t") {{ a{client}_{number}: {fields} }} }}'
+            send(wire, type="subscribe", id=str(number), payload={"query": query})
+        send(wire, type="ping")
+        assert json.loads(next_text(stream)) == {"type": "pong"}
+    eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == clients * 100)
+    return streams
+
+
 @pytest.mark.parametrize("name, too_many", [(NAME, 40), ("k", 2_000)], ids=["long", "short"])
 def test_each_graphql_alias_counts_the_headers_that_it_reads(node, name, too_many):
     def select(count):
@@ -49,17 +68,7 @@ def test_a_loop_answers_pings_while_it_renders_headers_for_many_subscriptions(no
             assert list(json.loads(frame(stream)[1])["payload"]["data"]["messages"].values()) == [{NAME: "v"}]
 
     with ExitStack() as stack:
-        streams = []
-        for client in range(5):
-            wire, stream = raw(node, "/graphql/ws", "Sec-WebSocket-Protocol: graphql-transport-ws")
-            stack.enter_context(wire)
-            streams.append(stack.enter_context(stream))
-            send(wire, type="connection_init")
-            frame(stream)
-            for number in range(100):
-                query = f'subscription {{ messages(topic: "t") {{ a{client}_{number}: headers }} }}'
-                send(wire, type="subscribe", id=str(number), payload={"query": query})
-        eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == 500)
+        streams = graphql_subscribers(node, stack, 5, "headers")
         with probed_loops(node, 1) as delays:
             total = loop_cpu_seconds(node, broadcast)
         assert max(delay for delay, _ in delays) < total / 2
@@ -100,19 +109,7 @@ def test_a_loop_answers_pings_during_one_small_notice_for_many_subscriptions(nod
             assert len({json.loads(next_text(stream))["id"] for _ in range(100)}) == 100
 
     with ExitStack() as stack:
-        streams = []
-        for client in range(clients):
-            wire, stream = raw(node, "/graphql/ws", "Sec-WebSocket-Protocol: graphql-transport-ws")
-            stack.enter_context(wire)
-            streams.append(stack.enter_context(stream))
-            send(wire, type="connection_init")
-            next_text(stream)
-            for number in range(100):
-                query = f'subscription {{ messages(topic: "t") {{ a{client}_{number}: headers b: headers }} }}'
-                send(wire, type="subscribe", id=str(number), payload={"query": query})
-            send(wire, type="ping")
-            assert json.loads(next_text(stream)) == {"type": "pong"}
-        eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == clients * 100)
+        streams = graphql_subscribers(node, stack, clients, "headers b: headers")
         with probed_loops(node, 1) as delays:
             total = loop_cpu_seconds(node, notify)
         # On a fast machine, the loop's first 50 ms are a large part of the total.

@@ -2,7 +2,6 @@
 
 import hmac
 import os
-import signal
 import socket
 import ssl
 import struct
@@ -14,6 +13,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from certificates import needs_openssl
 from cluster import LIMIT, eventually
 from crowd import raw
+from test_busy_loop import stopped
 from test_floods import dial
 from test_tls import Secure
 from wire import masked
@@ -73,17 +73,13 @@ def test_input_with_many_key_updates_needs_a_turn(tmp_path, closes):
         honest, _ = map(stack.enter_context, raw(node, "/live?topics=open", dial=connect))
         eventually("all have subscribed", lambda: subscriptions() == COUNT + 1)
         # The loop must find all input at once, however slowly this process runs.
-        node.process.send_signal(signal.SIGSTOP)
-        try:
-            os.waitpid(node.process.pid, os.WUNTRACED)
+        with stopped(node):
             for plain, records in inputs:
                 plain.sendall(records)
                 if closes:
                     plain.shutdown(socket.SHUT_WR)
             honest.sendall(masked(0x81, b'{"method":"create-topic","attributes":{"name":"honest"}}'.ljust(3_000)))
             honest.shutdown(socket.SHUT_WR)
-        finally:
-            node.process.send_signal(signal.SIGCONT)
         eventually("the honest request has run", lambda: node.call("GET", "/api/v1/topics/honest")[0] == 200)
         if closes:
             eventually("all sessions have ended", lambda: subscriptions() == 0)
