@@ -54,6 +54,8 @@ data: /var/lib/roost
 #users-file: /etc/roost/users
 # How many hours the token of a login is valid.
 #login-hours: 12
+# Whether anybody may read /metrics. If false, it needs a token with the right to monitor.
+#public-metrics: true
 # The role of clients without a token (example). Default: if any of the above is set, they are refused.
 #anonymous: user
 # The role of tokens that contain no role.

@@ -12,6 +12,7 @@ import pytest
 
 from cluster import LIMIT, ROOT, Cluster, eventually, free_port
 from live import live
+from tokens import auth_flags, token
 
 FOLDER = ROOT / "Cluster/monitoring"
 MINUTES = 30
@@ -146,6 +147,8 @@ class Prometheus:
         ):  # fmt: skip
             assert before in text
             text = text.replace(before, after)
+        if (folder / "roost.token").exists():
+            text = text.replace("#authorization", "authorization")
         (folder / "prometheus.yml").write_text(text)
         self.address = f"127.0.0.1:{free_port()}"
         with (folder / "log").open("wb") as log:
@@ -175,7 +178,10 @@ def test_every_query_of_the_dashboard_returns_data(tmp_path):
     dashboard = json.loads((FOLDER / "dashboard.json").read_text())
     queries = {target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])}
     assert len(queries) > 10
-    with Cluster(3) as cluster:
+    # This also tests the README's configuration for metrics that need a token.
+    configuration = re.search(r"```yaml\n(.*?)```", (FOLDER / "README.md").read_text(), re.DOTALL)[1]
+    (tmp_path / "roost.token").write_text(token("prometheus", ["watcher"]) + "\n")
+    with Cluster(3, *auth_flags(tmp_path, configuration), token=token("root", ["admin"])) as cluster:
         prometheus = Prometheus(tmp_path, cluster)
         try:
             for query in queries:

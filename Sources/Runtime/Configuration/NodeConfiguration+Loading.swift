@@ -93,6 +93,7 @@ extension FrontSettings {
         cookieName = configuration.cookieName
         pusherApps = configuration.pusherApps.map(PusherApp.init)
         testEndpoints = configuration.testEndpoints
+        publicMetrics = configuration.publicMetrics
         output.compresses = configuration.compression
         output.compressionThreshold = configuration.compressionThreshold
         output.sendBatching = configuration.batchedSends

@@ -36,6 +36,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case cookie
     case trustedProxies = "trusted-proxies"
     case loginHours = "login-hours"
+    case publicMetrics = "public-metrics"
     case centrifugoConfig = "centrifugo.config"
     case centrifugoAck = "centrifugo.ack"
     case insecureBind = "insecure-bind"

@@ -38,6 +38,8 @@ package struct FrontSettings: Sendable {
     package var graphQL = GraphQLLimits()
     /// Whether the endpoints for conformance tests are enabled. Default false.
     package var testEndpoints = false
+    /// Whether anybody may read `/metrics`, even without the right to monitor. Default true.
+    package var publicMetrics = true
     /// Reads the monotonic clock and the wall clock.
     package var clock: @Sendable () -> Now = systemClock
 

@@ -131,7 +131,9 @@ struct HTTPServing: Sendable {
     /// Returns a 429 response if the connection is over its rate limit. The body uses the error format of the endpoint
     /// that the request is for.
     private func refusalIfOverLimit(_ request: Request, _ context: RoostContext) -> Response? {
-        guard let budget = (context.channel as? HTTPStream)?.budget, RequestBudget.counts(request),
+        // Private metrics count too, because verifying a token takes time.
+        guard let budget = (context.channel as? HTTPStream)?.budget,
+            RequestBudget.counts(request) || (!settings.publicMetrics && request.uri.path == "/metrics"),
             let delay = budget.charge(at: settings.clock().monotonic)
         else { return nil }
         rest.front(of: context).run { $0.counters[.throttled] += 1 }

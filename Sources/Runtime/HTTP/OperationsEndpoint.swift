@@ -2,7 +2,7 @@ import Hummingbird
 import HummingbirdCore
 import Model
 
-/// Health checks, metrics and the OpenAPI description. None of them requires authentication.
+/// Health checks and the OpenAPI description. None of them requires authentication.
 struct OperationsEndpoint: Sendable {
     let collectors: StatusCollectors
     let services: any NodeServices
@@ -19,10 +19,6 @@ struct OperationsEndpoint: Sendable {
                 return Response.content(.ok, Array("ready\n".utf8), type: "text/plain; charset=utf-8")
             }
             return .content(.serviceUnavailable, Array("\(reason)\n".utf8), type: "text/plain; charset=utf-8")
-        }
-        router.get("/metrics") { _, _ in
-            let metrics = await collectors.metrics.next()
-            return Response.content(.ok, Array(metrics.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
         }
         for path: RouterPath in ["/openapi.json", "/api/v1/openapi.json"] {
             router.get(path) { request, _ in

@@ -24,8 +24,15 @@ extension RESTEndpoint {
         }
     }
 
-    /// `GET /api/v1/status`: this node's load, health and metrics. Unlike `/metrics`, it needs a token, so a proxy can
-    /// safely expose it.
+    /// `GET /metrics`: the metrics in the Prometheus text format. Anybody may read them if `public-metrics` is true.
+    func metrics(_ request: Request, _ context: RoostContext) async throws -> Response {
+        if !settings.publicMetrics { try await requireMonitoring(request, context) }
+        let text = await collectors.metrics.next()
+        return .content(.ok, Array(text.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
+    }
+
+    /// `GET /api/v1/status`: this node's load, health and metrics. Unlike `/metrics`, it is never public, so a proxy
+    /// can safely expose it.
     func nodeStatus(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await requireMonitoring(request, context)
         let report = try await collectors.report.next().get()

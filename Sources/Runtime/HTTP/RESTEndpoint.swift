@@ -21,7 +21,7 @@ struct RESTEndpoint: Sendable {
     let collectors: StatusCollectors
     let rankings = RankingLimit()
 
-    /// Adds the routes under `/api/v1`.
+    /// Adds the routes under `/api/v1`, and `/metrics`.
     func addRoutes(to router: Router<RoostContext>) {
         router.post("/api/v1/auth/login") { request, context in
             await answerOrDrain { try await login(request, context) }
@@ -86,6 +86,7 @@ struct RESTEndpoint: Sendable {
     }
 
     private func addClusterRoutes(to router: Router<RoostContext>) {
+        router.get("/metrics") { request, context in await answer { try await metrics(request, context) } }
         router.get("/api/v1/cluster") { request, _ in await answer { try await cluster(request) } }
         router.post("/api/v1/cluster/drain") { request, context in
             await answerOrDrain { try await drainNode(request, context) }

@@ -27,6 +27,8 @@ struct ClusterChecks: Sendable {
         /// Why this member could not be queried.
         var failure: String?
         var metrics: NodeMetrics?
+        /// Whether this member refused the request for its metrics.
+        var refusesMetrics = false
         /// How far this member's clock is ahead of ours, in seconds. It is a range because of the network delay.
         var lead: ClosedRange<Double>?
     }
@@ -60,7 +62,13 @@ struct ClusterChecks: Sendable {
     }
 
     func findings() async -> [Finding] {
-        members() + [versions(), clocks()] + (await strangers()) + replication() + disks()
+        if let node = nodes.first(where: \.refusesMetrics) {
+            let refusal = Finding.problem(
+                "metrics", "\(node.name) refuses to show its metrics, so the other cluster checks cannot run",
+                "Pass --token with the role admin, or with a role that grants monitor.")
+            return members() + [refusal]
+        }
+        return members() + [versions(), clocks()] + (await strangers()) + replication() + disks()
     }
 
     private func members() -> [Finding] {
@@ -229,6 +237,8 @@ extension ClusterChecks.Node {
             // The member read its clock at some time between `begin` and `end`. So the difference between the two
             // clocks is known only as a range.
             node.lead = metrics.values("roost_clock_seconds").first.map { $0 - end...$0 - begin }
+        } catch CommandFailure.refused(let code, _) where code == "PERMISSION_DENIED" || code == "AUTH_REQUIRED" {
+            node.refusesMetrics = true
         } catch {
             node.failure = (error as? CommandFailure)?.sentence ?? "\(error)"
         }

@@ -171,7 +171,11 @@ private struct NodeAnswer: Sendable {
         else { return }
         let rest = RESTClient(addresses: [address], token: client.bearer)
         let limit: Duration = .seconds(5)
-        metrics = (try? await answer(within: limit) { try await rest.bytes("/metrics") }).map { NodeMetrics($0) }
+        do {
+            metrics = NodeMetrics(try await answer(within: limit) { try await rest.bytes("/metrics") })
+        } catch CommandFailure.refused(let code, _) {
+            refusal = "metrics and connections are not shown: \(code)"
+        } catch {}
         at = .now
         guard metrics != nil else { return }
         do {
