@@ -12,6 +12,8 @@ import mqtt
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import despite_eviction, evicted, raise_own_limit
+from live import LIMIT, live
+from node_threads import frozen, named_threads
 from test_backlogs import ask, read_until, send
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -107,6 +109,45 @@ def test_deleted_rows_in_the_windows_of_consumers_do_not_fill_the_container(node
         read_until(consumer, "never acknowledged")
     with staying_within_container(node):
         delete_rows(writer, tables, keys)
+
+
+def test_a_consumer_gets_every_delete_event_in_a_shortage(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    # From 26 MiB on, this node has no room for deleted rows. Its event loop closes no connections below 36 MiB.
+    with Cluster(1, "--limits-memory-bytes", str(32 * MEBIBYTE)) as cluster, contextlib.ExitStack() as stack:
+        node, value = cluster[0], {"text": "x" * 200_000}
+        client = stack.enter_context(live(node, compression=None))
+        client.create("orders", kind="table")
+        # These rows exceed the consumer's window plus the log's cache, which both keep the values of deleted rows.
+        keys = [f"row{number}" for number in range(80)]
+        for key in keys:
+            client.publish("orders", value, key=key, ack="stored")
+        client.ask("open-consumer", consumer="worker", window=1, expiry=600, ackTimeout=600_000)
+        client.ask("consume", topicName="orders")
+
+        def process(key, is_deletion):
+            """Acknowledges the next event, and returns the row's value in it."""
+            event = client.events.get(timeout=LIMIT)
+            assert (event["key"], event["event"] == "delete") == (key, is_deletion)
+            client.ask("ack", delivery=event["delivery"])
+            return event["data"]["attributes"]
+
+        # The memory guard could end the shortage, or close the consumer's connection.
+        stack.enter_context(frozen(named_threads(node, "roost-memory")[0], is_loop=False))
+        while node.metric("roost_postponed_subscribers_total") == 0:
+            assert evicted(node) == 0, "the memory is full, but the node has postponed no delete event"
+            # An unfinished message stays in the node's memory.
+            stack.enter_context(contextlib.closing(Wire(node))).socket.sendall(masked(0x01, b" " * 500_000))
+            for message in (value, None):
+                client.publish("orders", message, key="probe", ack="stored")
+                process("probe", is_deletion=message is None)
+
+        for key in keys:
+            client.publish("orders", None, key=key, ack="stored")
+        last_values = [process(key, is_deletion=True) for key in keys]
+        assert {} in last_values and all(last in ({}, value) for last in last_values)
+        client.publish("orders", {"price": 5}, key="probe")
+        assert process("probe", is_deletion=False) == {"price": 5}
 
 
 def subscribe(connect, topic, selections):
