@@ -15,6 +15,8 @@ from loop_probes import loop_cpu_seconds, probed_loops
 from wire import Wire, masked
 
 SENDERS = 100
+# The TCP state of a half-closed socket whose peer has received everything.
+FIN_WAIT_2 = b"\x05"
 
 
 def request(method, **attributes):
@@ -259,6 +261,26 @@ def test_pipelined_http_requests_are_answered_after_a_half_close(node):
     pair = "".join(f"GET {path} HTTP/1.1\r\nHost: {node.front}\r\n\r\n" for path in ("/healthz", "/none"))
     for answer in answers_to_all_at_once(node, pair.encode() * 50, half_closes=True):
         assert [int(part[:3]) for part in answer.split(b"HTTP/1.1 ")[1:]] == [200, 404] * 50
+
+
+@pytest.mark.parametrize("count, answered", [(17, {17}), (20, range(1, 20))], ids=["below", "above"])
+def test_a_half_close_drops_pipelined_http_requests_only_above_64_kib(count, answered):
+    """16 of these requests may wait behind the running one. A few can finish before the node notices the half-close."""
+    head = b"POST /api/v1/topics/order/messages HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
+    head += b"Content-Length: 3970\r\n\r\n"
+    # The sockets of a node with less memory are too small for all requests.
+    with Cluster(1, "--limits-memory-bytes", str(2 << 30)) as cluster, live(cluster[0]) as reader:
+        reader.create("order")
+        with connection(cluster[0]) as wire, wire.makefile("rb") as stream:
+            with stopped(cluster[0]):
+                wire.sendall(b"".join(head + (b'{"message":%d}' % number).ljust(3_970) for number in range(count)))
+                wire.shutdown(socket.SHUT_WR)
+                eventually("all has arrived", lambda: wire.getsockopt(socket.SOL_TCP, socket.TCP_INFO, 1) == FIN_WAIT_2)
+            statuses = [int(part[:3]) for part in stream.read().split(b"HTTP/1.1 ")[1:]]
+        assert len(statuses) in answered and set(statuses) == {201}
+        # The node has run only the requests that it has answered.
+        reader.publish("order", "end", ack="stored")
+        assert [message["data"] for message in reader.history("order")] == [*range(len(statuses)), "end"]
 
 
 def test_a_single_http_request_overtakes_pipelined_ones(node):
