@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+import select
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,7 @@ import pytest
 from cluster import Cluster, eventually
 from crowd import address, closed, connection, frame, parsed, raw, refused, reset, response, upgrade
 from live import LIMIT, Gone, Live, Refused, live
+from node_threads import frozen, named_threads
 from tokens import auth_flags, token
 from wire import masked
 
@@ -304,6 +306,39 @@ def test_idle_http_connections_and_incomplete_requests_are_closed():
                 while wire.recv(65_536):
                     pass
         assert closed(node, "idle") == 3
+
+
+def test_each_http_request_restarts_the_idle_timeout():
+    with Cluster(1, "--limits-idle-seconds", "1") as cluster:
+        node = cluster[0]
+        last_use = time.monotonic()
+        with closing(http.client.HTTPConnection(node.front, timeout=LIMIT)) as client:
+            # On a busy machine, a pause can exceed the timeout. So only the answered requests count.
+            with suppress(ConnectionError):
+                for _ in range(6):
+                    sent = time.monotonic()
+                    client.request("GET", "/healthz")
+                    client.getresponse().read()
+                    last_use = sent
+                    time.sleep(0.25)
+                assert client.sock.recv(1) == b""
+            assert time.monotonic() - last_use >= 1
+        assert closed(node, "idle") == 1
+
+
+def test_the_idle_timeout_waits_for_a_slow_response():
+    with Cluster(1, "--limits-idle-seconds", "1") as cluster, live(cluster[0]) as client:
+        node = cluster[0]
+        client.create("slow")
+        client.publish("slow", 1, ack="stored")
+        with connection(node) as wire, wire.makefile("rb") as stream:
+            with frozen(named_threads(node, "roost-log")[0], is_loop=False):
+                wire.sendall(f"GET /api/v1/topics/slow/messages HTTP/1.1\r\nHost: {node.front}\r\n\r\n".encode())
+                # This returns when the timeout has closed a newer connection.
+                assert response(node, f"GET /healthz HTTP/1.1\r\nHost: {node.front}\r\n\r\n".encode())[0] == 200
+                assert not select.select([wire], [], [], 0)[0], "the node has answered or closed the connection"
+            assert parsed(stream.read())[0] == 200
+        assert closed(node, "idle") == 2
 
 
 def test_a_later_request_with_too_large_a_head_is_refused_too(node):
