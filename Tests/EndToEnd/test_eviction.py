@@ -10,7 +10,8 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import DISCONNECTED, closed, despite_eviction, evicted, frame, narrow_connection, raise_own_limit, raw
+from crowd import DISCONNECTED, evicted, frame, narrow_connection, raise_own_limit, raw
+from node_threads import frozen, named_threads
 from test_floods import dial
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -195,20 +196,25 @@ def test_a_large_message_arrives_intact_over_tls(tmp_path):
 
 @needs_openssl
 def test_an_evicted_connection_counts_once(monkeypatch, tmp_path):
+    """The node evicts clients for their input. Writing the close frame to a full TLS socket evicts them again."""
     monkeypatch.setenv("ROOST_LOOPS", "1")
-    count, publishers, requests = 150, 6, 0
+    count, wires = 80, []
 
-    def read_metric():
-        nonlocal requests
-        requests += 1
-        return closed(node, "memory")
+    def subscriber(secure, number):
+        wire, stream = tls_subscriber(secure, number)
+        wires.append(wire)
+        return wire, stream
 
-    def lost_subscribers():
-        return count - despite_eviction(node, lambda: node.metric("roost_subscriptions"))
-
-    with crowded_node(tmp_path, graphql_subscriber, count) as (node, _):
-        for _ in range(publishers):
-            publish_megabyte(node)
-        counted = eventually("the node has closed connections", lambda: despite_eviction(node, read_metric))
-        # The node may also have closed the publishers and the requests for the metric.
-        eventually("as many have closed as were counted", lambda: lost_subscribers() + publishers + requests >= counted)
+    with crowded_node(tmp_path, subscriber, count) as (node, _):
+        assert node.call("POST", "/api/v1/topics/large/messages", {"message": "x" * 250_000})[0] == 201
+        for wire in wires:
+            wire.recv(1)  # waits for the delivery to begin
+        # The memory guard would close the connections before the event loop notices a shortage.
+        with frozen(named_threads(node, "roost-memory")[0], is_loop=False):
+            for wire in wires:
+                # With a small buffer, `sendall` returns only when the node has read most of the message.
+                wire.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+                with contextlib.suppress(OSError):
+                    wire.sendall(masked(0x01, b" " * 1_000_000))
+            # The node closes about two thirds of the clients, so counting them twice would exceed `count`.
+            assert 0 < evicted(node) <= count
