@@ -118,22 +118,9 @@ package struct ControlPlane {
     /// - Parameters:
     ///   - held: which records this node has received, including those that are not on disk yet.
     ///   - members: the members in this node's registry.
-    ///   - topics: the number of topic names in this node's registry.
-    package func registryLag(held: VersionVector, members: [NodeID], topics: Int) -> RegistryLag {
-        let peers = replication.living.map(replication.reportedVector)
-        guard !peers.isEmpty else { return .noPeer }
-        let behind = Set(
-            peers.compactMap { $0 }.flatMap { peer in
-                peer.origins.filter { peer[$0, .system] > held[$0, .system] }
-            })
-        guard behind.isEmpty else {
-            // Progress is the number of records received plus the number of known topics. The records include ordinary
-            // messages, because those arrive in the same stream as changes to the registry. Topics are counted so that
-            // a snapshot shows as progress too: it adds topics, but no records.
-            let positions = behind.flatMap(held.positions(of:))
-            return .fetching(progress: positions.reduce(UInt64(topics), &+))
-        }
-        if peers.contains(nil) { return .connecting }
+    package func registryLag(held: VersionVector, members: [NodeID]) -> RegistryLag {
+        let lag = replication.registryLag(held: held)
+        guard lag == .caughtUp else { return lag }
         let hasUnknown = membership.hasUnknownSeeds || members.contains { membership.member($0) == nil }
         return hasUnknown ? .unknownPeers : .caughtUp
     }

@@ -23,9 +23,10 @@ struct StartupWaitTests {
         #expect(end { _ in .connecting } == 5)
     }
 
-    @Test("waits while missing records arrive, but for at most five minutes")
-    func progress() {
-        #expect(end { .fetching(progress: $0) } == 300)
-        #expect(end { .fetching(progress: min($0, 50)) } == 60)
+    @Test("waits for a peer that is ahead for as long as the peer is connected")
+    func fetching() {
+        let lag = RegistryLag.fetching(from: [NodeID(rawValue: 2)])
+        #expect(end { _ in lag } == nil)
+        #expect(end { $0 <= 50 ? lag : .connecting } == 55)
     }
 }

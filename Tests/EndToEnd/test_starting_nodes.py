@@ -1,11 +1,13 @@
 """Tests what a user can do on a node that has just started, and has missed changes to topics."""
 
+import re
 import shutil
 import time
 
 import pytest
 
-from cluster import LIMIT, Cluster
+from cluster import LIMIT, Cluster, eventually
+from test_disk_trouble import Disk, library  # noqa: F401
 from tokens import auth_flags, token
 
 OWNER_ONLY, EVERYBODY = 127 << 7, (1 << 21) - 1
@@ -64,3 +66,29 @@ def test_a_former_reader_cannot_read_on_a_starting_node(cluster, connect_client)
     fill_registry(ann)
     ann.ask("set-topic-permission", topicName="room", permission=OWNER_ONLY)
     assert first_status(starting, "GET", "/api/v1/topics/room/messages") == 403
+
+
+@pytest.mark.skipif(not shutil.which("cc"), reason="simulating disk faults needs a C compiler (cc)")
+@pytest.mark.parametrize("end", ["recovers", "dies"])
+def test_a_starting_node_waits_for_a_connected_peer_that_is_ahead(cluster, connect_client, library, end):  # noqa: F811
+    running, starting = cluster
+    starting.stop()
+    connect_client(running, ANN).create("vault", permission=OWNER_ONLY)
+    # The records of an ended run must be requested, and a node with a full disk accepts no requests.
+    running.stop()
+    disk = Disk(running, cluster.folder, library)
+    running.start()
+    disk.set_fault("full")
+    connect_client(running, ANN).send({"method": "publish", "attributes": {"topicName": "vault", "message": 1}})
+    eventually("the disk is full", lambda: running.call("GET", "/readyz")[0] == 503)
+    starting.log.write_text("")
+    starting.launch()
+    eventually("the node reports its wait", lambda: re.search("serves (no )?clients", starting.tail()))
+    assert starting.call("GET", "/readyz")[0] == 503
+    assert any("serves no clients" in line and running.name in line for line in starting.tail().splitlines())
+    if end == "dies":
+        running.kill()
+        starting.await_ready()
+    else:
+        disk.set_fault("ok")
+        assert starting.await_ready().call("GET", "/api/v1/topics/vault", token=EVE)[0] == 403

@@ -131,17 +131,21 @@ extension Replication {
             lanes[index].epoch = epoch
             peersVersion += 1
             lanes[index].known = vector
+            lanes[index].registryTarget.reported(vector, at: turn.now)
             lanes[index].startPush(from: vector, of: own, tail: tail)
             sendClock(on: index, in: &turn)
             pullRecords(in: &turn)
         case .absent(let run): skip(run, on: index, in: &turn)
         case .vector(let vector):
+            if lanes[index].knownAfterInterest < interestAfterStall { lanes[index].registryTarget.reopen() }
             lanes[index].knownAfterInterest = lanes[index].told.confirmedInterest
             lanes[index].known = vector
+            lanes[index].registryTarget.reported(vector, at: turn.now)
             pullRecords(in: &turn)
         case .pull(let origin, let after):
             lanes[index].reads.pull(origin, after: after, limit: settings.maximumWaitingPulls)
         case .pulled(let origin):
+            lanes[index].registryTarget.pulled(origin, held: turn.ledger.vector)
             let hasEnded = pulls.finished(
                 origin, by: peer, pause: settings.vectorInterval, timeout: settings.pullTimeout, at: turn.now)
             if hasEnded { pullRecords(in: &turn) }

@@ -38,10 +38,20 @@ extension Replication {
                 var ours = held!.positions(of: origin)
                 if ours.isEmpty { ours = [UInt64](repeating: 0, count: Slot.count) }
                 guard zip(theirs, ours).contains(where: { $0 > $1 }) else { continue }
+                if lanes[index].registryTarget.isUnavailable(origin), isAwaited(origin, held: held!) { continue }
                 pulls.startPull(origin, from: lanes[index].peer, at: turn.now)
                 counters.pulls += 1
                 lanes[index].append(.pull(origin, after: ours))
             }
+        }
+    }
+
+    /// Whether a peer that can be asked now may still deliver registry records of `origin`. Each such peer must get its
+    /// turn, because a starting node waits for its answer.
+    private func isAwaited(_ origin: Origin, held: VersionVector) -> Bool {
+        lanes.contains { lane in
+            lane.isReachable && !lane.isSilent && lane.room(settings) > 0
+                && lane.registryTarget.awaits(origin, held: held)
         }
     }
 

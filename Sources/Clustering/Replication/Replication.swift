@@ -36,7 +36,7 @@ package struct Replication {
     private var lastResume = MonotonicTime.zero
     private var fence = StallFence()
     /// The version of this node's interest that was announced after the last stall; 0 if there was no stall.
-    private var interestAfterStall: UInt64 = 0
+    private(set) var interestAfterStall: UInt64 = 0
     /// Incremented when ``livingPeers`` may have changed.
     package internal(set) var peersVersion: UInt64 = 0
     /// Whether the disk accepts records. If not, peers get no flow control credit and must stop sending.
@@ -164,13 +164,13 @@ package struct Replication {
         var needs: [StallFence.Need] = []
         for lane in lanes {
             let hasReported = lane.knownAfterInterest >= interestAfterStall
-            let isAhead = lane.known.origins.contains { lane.known[$0, .system] > held[$0, .system] }
+            let isAhead = !lane.registryTarget.isReached(by: held)
             if hasReported, !isAhead { continue }
             if lane.isSilent {
                 needs.append(.contact)
             } else {
                 let canReport = isAccepting && lane.isWritable && !lane.push.isOutdated
-                needs.append(canReport && !hasReported ? .report : .records)
+                needs.append(isAhead || canReport ? .registry : .blockedReport)
             }
         }
         fence.update(needs: needs, at: turn.now)
@@ -336,6 +336,7 @@ package struct Replication {
             let limit = lanes[index].isAway ? settings.silenceLimit : StallFence.peerWait
             if lanes[index].isGivenUp != (hasListened && silence >= limit) {
                 lanes[index].isGivenUp.toggle()
+                lanes[index].registryTarget.reopen()
                 peersVersion += 1
             }
             let isSilent = silence >= settings.silenceLimit
@@ -443,10 +444,21 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// For each writer, how far the peer has synced that writer's records, according to the peer's latest report.
-    /// Returns nil until the connection to the peer has started.
-    func reportedVector(of peer: NodeID) -> VersionVector? {
-        index(of: peer).flatMap { lanes[$0].epoch == nil ? nil : lanes[$0].known }
+    /// What a starting node, which has the records in `held`, still needs from the peers that it has found.
+    package func registryLag(held: VersionVector) -> RegistryLag {
+        var awaited: [NodeID] = []
+        var unfinished = living
+        for lane in lanes {
+            if lane.epoch != nil, lane.registryTarget.isReached(by: held) {
+                unfinished.remove(lane.peer)
+            } else if !lane.isGivenUp {
+                // Gossip has no say here, because a client can silence it with a flood.
+                awaited.append(lane.peer)
+            }
+        }
+        if !awaited.isEmpty { return .fetching(from: awaited) }
+        if living.isEmpty { return .noPeer }
+        return unfinished.isEmpty ? .caughtUp : .connecting
     }
 
     /// Whether a node seems able to write records to its disk.

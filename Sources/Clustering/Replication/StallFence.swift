@@ -12,17 +12,18 @@ struct StallFence {
     /// How long a peer must be silent before this node goes on without it. This must be less than the time after which
     /// an unconfirmed private topic fails (10 s).
     static let peerWait = Duration.seconds(8)
-    /// How long the node waits for records that may never arrive, for example because a disk is full.
-    private static let fetchLimit = Duration.seconds(300)
+    /// How long the node waits for a blocked report. Without a limit, one full disk could fence healthy nodes for ever.
+    private static let blockedReportLimit = Duration.seconds(300)
 
     /// What a fenced node still needs from a peer.
     enum Need {
         /// The peer is silent.
         case contact
-        /// The peer can report which records it has, but has not done so since the stall.
-        case report
-        /// Records are missing, or the lane cannot carry any.
-        case records
+        /// The peer has registry records that this node lacks, or it can report its records but has not done so since
+        /// the stall.
+        case registry
+        /// The peer is not known to be ahead, and cannot report, because a disk is full or the peer needs an upgrade.
+        case blockedReport
     }
 
     private var leaseEnd = MonotonicTime.distantFuture
@@ -45,12 +46,12 @@ struct StallFence {
 
     /// Lifts the fence if the node needs nothing more, or cannot get what it needs.
     ///
-    /// The wait for a report has no limit. A client can delay the report by flooding a gossip port, and could outlast
-    /// any limit.
+    /// The wait for a connected peer's registry has no limit. A client can delay it, for example by flooding a gossip
+    /// port, and could outlast any limit.
     mutating func update(needs: [Need], at now: MonotonicTime) {
         guard let current = catchUp else { return }
-        let isFetching = needs.contains(.records) && now - current.start < Self.fetchLimit
-        if isFetching || needs.contains(.report) {
+        let mayUnblock = needs.contains(.blockedReport) && now - current.start < Self.blockedReportLimit
+        if mayUnblock || needs.contains(.registry) {
             catchUp = (start: current.start, lastContact: now)
         } else if needs.isEmpty || now - current.lastContact >= Self.peerWait {
             catchUp = nil

@@ -171,21 +171,37 @@ package final class Engine: Sendable {
         guard hasSeeds || ledger.read({ $0.registry.members.count > 1 }) else { return }
         let began = settings.clock().monotonic
         var wait = StartupWait(at: began)
+        var lastWarning = began
         while !isOver() {
             let lag = try await control.inspect { [ledger] plane, _ in
-                let (vector, members, topics) = ledger.read {
-                    ($0.vector, Array($0.registry.members.keys), $0.registry.entries.count)
-                }
-                return plane.registryLag(held: vector, members: members, topics: topics)
+                let (vector, members) = ledger.read { ($0.vector, Array($0.registry.members.keys)) }
+                return plane.registryLag(held: vector, members: members)
             }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
+            if case .fetching(let peers) = lag, now - lastWarning >= Self.waitWarningInterval {
+                lastWarning = now
+                try await reportWait(for: peers)
+            }
             // If joining the cluster takes long, start the scheduler without waiting for the join to finish. The peers
             // already expect this node to run some of the schedules. If it runs them more than `misfireWindow` late,
             // their messages are skipped.
             if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
             try await Task.sleep(for: .milliseconds(10))
         }
+    }
+
+    /// How often a starting node logs why it still waits.
+    private static let waitWarningInterval = Duration.seconds(15)
+
+    /// Logs which peers the starting node waits for, and why it cannot store their records, if that is the case.
+    private func reportWait(for peers: [NodeID]) async throws {
+        let names: [String] = try await control.inspect { plane, _ in
+            peers.map { plane.membership.member($0)?.name ?? $0.description }
+        }
+        var metadata: Logger.Metadata = ["peers": .string(names.joined(separator: ","))]
+        if let reason = ledger.notAcceptingReason { metadata["reason"] = .string(reason) }
+        logger.warning("the node serves no clients until it has the topics of its connected peers", metadata: metadata)
     }
 
     /// Called when the starting node stops waiting for the topics from its peers. Logs a message if no node in `join`
