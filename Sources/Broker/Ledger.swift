@@ -62,6 +62,10 @@ package protocol Ledger: AnyObject {
     /// none. Registry records describe topics, cluster members and schedules.
     func registryPosition(of origin: Origin) -> UInt64
 
+    /// Returns the other origins, including ended runs, from which this node may hold a topic change made since
+    /// `oldest`. Each value is a registry position that covers the origin's changes.
+    func topicWriters(since oldest: WallTime) -> [Origin: UInt64]
+
     /// The local sequence number of the newest record that created, changed or deleted a topic; 0 if there is none.
     var lastTopicChange: UInt64 { get }
 
@@ -131,6 +135,9 @@ extension Ledger {
     /// Returns 0. This default is for ledgers that are not part of a cluster, and so receive no records from other
     /// nodes.
     package func registryPosition(of origin: Origin) -> UInt64 { 0 }
+
+    /// By default, a ledger holds no records of other origins.
+    package func topicWriters(since oldest: WallTime) -> [Origin: UInt64] { [:] }
 
     /// Changes a topic's settings unconditionally.
     package func changeTopic(

@@ -180,6 +180,8 @@ final class TestLedger: Ledger {
 
     func registryPosition(of origin: Origin) -> UInt64 { registryPositions[origin] ?? 0 }
 
+    func topicWriters(since oldest: WallTime) -> [Origin: UInt64] { registryPositions.filter { $0.key != home } }
+
     /// Receives the changes to topics that another node has written.
     func replicate(from peer: TestLedger) {
         for record in peer.records.map(\.record) where record.origin == peer.home {

@@ -211,6 +211,49 @@ struct TopicConfirmationTests {
         #expect(replies(left) == ["changed vault"])
     }
 
+    /// Returns the ledger of a run that has ended. Node 1 is the left node, and node 2 is the right one.
+    private func endedRun(of node: UInt64) -> TestLedger {
+        TestLedger(home: Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: 1)))
+    }
+
+    @Test("do not confirm a private topic while the peer holds a rival from an ended run", arguments: [1, 2, 3])
+    func rivalOfEndedRun(node: Int) throws {
+        let ended = endedRun(of: UInt64(node))
+        ended.replaceTopic(vault, owner: "mallory")
+        right.ledger.replicate(from: ended)
+        for _ in 0..<2 { left.wait(.seconds(1)) }
+        left.send(create(.ownerOnly), from: alice)
+        try exchange(for: 3_000)
+        #expect(replies(left) == [])
+        left.ledger.replicate(from: ended)
+        try exchange()
+        #expect(replies(left) == [Words.of(Reply.refused(.topicExists(vault)))])
+    }
+
+    @Test("do not confirm a private mask while the peer holds a replacement of the topic from its previous run")
+    func replacementOfEndedRun() throws {
+        left.send(create(sharedMask), from: alice)
+        try exchange()
+        let ended = endedRun(of: 2)
+        ended.replicate(from: left.ledger)
+        ended.replaceTopic(vault, owner: "mallory")
+        right.ledger.replicate(from: ended)
+        left.send(change(to: .ownerOnly), from: alice)
+        try exchange(for: 10_200)
+        #expect(replies(left) == ["created vault", Words.of(Reply.refused(.unconfirmedPermission(vault)))])
+    }
+
+    @Test("do not wait for ended runs if the topic is public or a node is too old", arguments: [true, false])
+    func ignoredEndedRun(hasOldNode: Bool) throws {
+        if hasOldNode { left.ledger.lowestWireVersion = WireVersions.topicWriters - 1 }
+        let ended = endedRun(of: 2)
+        ended.replaceTopic(topic("other"), owner: "mallory")
+        right.ledger.replicate(from: ended)
+        left.send(create(hasOldNode ? .ownerOnly : .standard), from: alice)
+        try exchange()
+        #expect(replies(left) == ["created vault"])
+    }
+
     @Test("confirm an unchanged public mask without a slow peer")
     func unchangedPublicMask() throws {
         left.send(create(.standard), from: alice)

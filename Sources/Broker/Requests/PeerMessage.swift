@@ -95,6 +95,8 @@ package enum PeerMessage: Sendable {
         case .users: WireVersions.users
         case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
         case .webhooksDone: WireVersions.occupancy
+        case .registryProbe(let probe) where probe.asksForWriters: WireVersions.topicWriters
+        case .registryProgress(let progress) where !progress.writers.isEmpty: WireVersions.topicWriters
         case .registryProbe(let probe) where !probe.creators.isEmpty: WireVersions.confirmedCreators
         case .registryProbe, .registryProgress: WireVersions.topicConfirmations
         default: WireVersions.peerMessages
@@ -234,12 +236,13 @@ extension PeerMessage {
             writer.u8(53)
             report.encode(into: &writer)
         case .registryProbe(let probe):
-            writer.u8(probe.creators.isEmpty ? 70 : 72)
+            writer.u8(probe.asksForWriters ? 73 : probe.creators.isEmpty ? 70 : 72)
             probe.encode(into: &writer)
-            probe.encodeCreators(into: &writer)
+            writer.registryPositions(probe.creators)
         case .registryProgress(let progress):
-            writer.u8(71)
+            writer.u8(progress.writers.isEmpty ? 71 : 74)
             progress.encode(into: &writer)
+            writer.registryPositions(progress.writers)
         case .webhooksDone(let fingerprints):
             writer.u8(60)
             for fingerprint in fingerprints { writer.u64(fingerprint) }
@@ -313,10 +316,15 @@ extension PeerMessage {
             self = .webhooksDone(fingerprints)
         case 70: self = .registryProbe(try RegistryProbe(from: &reader))
         case 71: self = .registryProgress(try RegistryProgress(from: &reader))
-        case 72:
+        case 72, 73:
             var probe = try RegistryProbe(from: &reader)
-            try probe.decodeCreators(from: &reader)
+            probe.creators = try reader.registryPositions()
+            probe.asksForWriters = kind == 73
             self = .registryProbe(probe)
+        case 74:
+            var progress = try RegistryProgress(from: &reader)
+            progress.writers = try reader.registryPositions()
+            self = .registryProgress(progress)
         default: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()

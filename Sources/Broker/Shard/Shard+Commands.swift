@@ -225,7 +225,7 @@ extension Shard {
         case .census(let id): monitoring.answerCensus(id, &turn)
         case .counted(let report): monitoring.censusReported(report, &turn)
         case .registryProbe(let probe):
-            let progress = probe.answer(from: context.ledger)
+            let progress = probe.answer(from: context.ledger, at: turn.now.wall)
             turn.emit(.peerMessage(.registryProgress(progress), to: probe.id.origin.node, loop: probe.id.loop))
         case .registryProgress(let progress): context.topics.confirmations.recordAnswer(progress, &turn)
         case .webhooksDone: break  // The front sends webhooks.

@@ -10,7 +10,7 @@ import Model
 /// - The peer has received the write, and so uses the new permissions. For a private mask, the peer must also have the
 ///   topic's creation, which may come from a third node.
 /// - This node has every registry record that the peer wrote up to that moment. So no conflicting write is still on its
-///   way.
+///   way. For a private mask, this includes the changes that the peer holds from its earlier runs and from third nodes.
 ///
 /// Confirmation happens in rounds, one at a time. Each round sends a ``RegistryProbe`` to the peers, and covers all
 /// writes that were made before the round began.
@@ -45,9 +45,9 @@ struct TopicConfirmations {
     ///
     /// A write that restricts access never skips a live peer.
     private static let laggingTime = Duration.seconds(10)
-    /// Peers need not confirm that they have a creation that is older than this. They may no longer know the position
-    /// of its origin, because the log forgets old epochs.
-    private static let creationAge = Duration.seconds(30 * 86_400)
+    /// No node waits for another origin's record that is older than this. It may no longer know the position of that
+    /// origin, because the log forgets old epochs.
+    fileprivate static let maximumAge = Duration.seconds(30 * 86_400)
     /// The time between two probes to a peer. It starts at 2 ms, and doubles after each probe up to 128 ms.
     private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
 
@@ -98,8 +98,8 @@ struct TopicConfirmations {
         /// The peers that this round is still waiting for. Each peer goes through two stages:
         ///
         /// 1. The value is nil: the peer has not yet confirmed that it has this node's records up to `position`.
-        /// 2. The value is the peer's answer, which names the peer's own latest registry record. The entry is removed
-        ///    once that record has reached this node.
+        /// 2. The value is the peer's answer, which names the peer's latest registry records. The entry is removed
+        ///    once those records have reached this node.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
 
@@ -154,7 +154,7 @@ struct TopicConfirmations {
         var current = round ?? askPeers(on: loop, peers, ledger, &turn)
         let asked = peers.asked(restrictsAccess: current.restrictsAccess)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
-            asked.contains(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
+            asked.contains(node) && progress.map { $0.isAhead(of: ledger) } ?? true
         }
         let isInDoubt = current.restrictsAccess && !current.unconfirmed.isEmpty
         let waitsLonger = isInDoubt && current.expectsConfirmation(among: peers)
@@ -172,6 +172,7 @@ struct TopicConfirmations {
         for node in current.unconfirmed.filter({ $0.value == nil }).keys.sorted() where peers.reaches(node) {
             var probe = RegistryProbe(id: current.id, peer: node, position: current.position)
             if ledger.lowestWireVersion >= WireVersions.confirmedCreators { probe.creators = current.creators }
+            probe.asksForWriters = current.restrictsAccess && ledger.lowestWireVersion >= WireVersions.topicWriters
             turn.emit(.peerMessage(.registryProbe(probe), to: node, loop: 0))
         }
         turn.schedule(.topicConfirmations, at: min(turn.now.monotonic + current.interval, deadline))
@@ -211,7 +212,7 @@ struct TopicConfirmations {
         let awaited = peers.asked(restrictsAccess: restrictsAccess).filter { restrictsAccess || lagging[$0] == nil }
         var creators: [Origin: UInt64] = [:]
         for write in waiting where write.restrictsAccess {
-            guard turn.now.wall < write.topic.definition.created.wall + Self.creationAge else { continue }
+            guard turn.now.wall < write.topic.definition.created.wall + Self.maximumAge else { continue }
             let creator = write.topic.definition.creator
             if creator != ledger.origin { creators[creator] = ledger.registryPosition(of: creator) }
         }
@@ -272,17 +273,23 @@ package struct RegistryProbe: Equatable, Sendable {
     /// The other origins that created the changed topics, and how many of their registry records the peer must have. A
     /// peer that has a change but not the creation would still let another user create the topic.
     var creators: [Origin: UInt64] = [:]
+    /// Whether the answer must include ``RegistryProgress/writers``.
+    var asksForWriters = false
 
     /// Answers this probe: has the receiving node got the asking node's registry records? This method runs on the
     /// receiving node, and `ledger` is that node's ledger.
-    func answer(from ledger: any Ledger) -> RegistryProgress {
+    func answer(from ledger: any Ledger, at now: WallTime) -> RegistryProgress {
         // The order matters: compute `isCaughtUp` before reading this node's own registry position. The position in the
         // answer then includes every registry record that this node wrote before it caught up.
         let hasCreations = creators.allSatisfy { ledger.registryPosition(of: $0.key) >= $0.value }
         let isCaughtUp = hasCreations && ledger.registryPosition(of: id.origin) >= position
-        return RegistryProgress(
+        var progress = RegistryProgress(
             probe: RegistryProbe(id: id, peer: peer, position: position), isCaughtUp: isCaughtUp, origin: ledger.origin,
             position: ledger.registryPosition(of: ledger.origin))
+        if isCaughtUp, asksForWriters {
+            progress.writers = ledger.topicWriters(since: now - TopicConfirmations.maximumAge)
+        }
+        return progress
     }
 }
 
@@ -292,8 +299,17 @@ package struct RegistryProgress: Equatable, Sendable {
     /// Whether the answering peer has the asking node's registry records, up to the position given in `probe`.
     let isCaughtUp: Bool
     let origin: Origin
-    /// The position of the last registry record that the peer itself wrote.
+    /// The position of the last registry record that the peer wrote in its current run.
     let position: UInt64
+    /// The registry positions of the other origins whose topic changes the peer holds. An ended run cannot answer for
+    /// itself, but its changes can still override the asking node's.
+    var writers: [Origin: UInt64] = [:]
+
+    /// Whether the peer has reported a registry record that `ledger` does not have yet.
+    fileprivate func isAhead(of ledger: any Ledger) -> Bool {
+        ledger.registryPosition(of: origin) < position
+            || writers.contains { ledger.registryPosition(of: $0.key) < $0.value }
+    }
 }
 
 extension RegistryProbe {
@@ -306,22 +322,28 @@ extension RegistryProbe {
     init(from reader: inout ByteReader) throws(FormatError) {
         (id, peer, position) = (try reader.request(), NodeID(rawValue: try reader.u64()), try reader.varint())
     }
+}
 
-    /// Writes ``creators``, which must be the last field of the message.
-    func encodeCreators(into writer: inout ByteWriter) {
-        for creator in creators.sorted(by: { $0.key < $1.key }) {
-            writer.u64(creator.key.node.rawValue)
-            writer.u64(creator.key.epoch.rawValue)
-            writer.varint(creator.value)
+extension ByteWriter {
+    /// Writes a position for each origin. This must be the last field of the message.
+    mutating func registryPositions(_ positions: [Origin: UInt64]) {
+        for (origin, position) in positions.sorted(by: { $0.key < $1.key }) {
+            u64(origin.node.rawValue)
+            u64(origin.epoch.rawValue)
+            varint(position)
         }
     }
+}
 
-    /// Reads ``creators`` from the rest of the message.
-    mutating func decodeCreators(from reader: inout ByteReader) throws(FormatError) {
-        while !reader.isAtEnd {
-            let (creator, count) = (try reader.origin(), try reader.varint())
-            creators[creator] = count
+extension ByteReader {
+    /// Reads a position for each origin from the rest of the message.
+    mutating func registryPositions() throws(FormatError) -> [Origin: UInt64] {
+        var positions: [Origin: UInt64] = [:]
+        while !isAtEnd {
+            let (key, value) = (try origin(), try varint())
+            positions[key] = value
         }
+        return positions
     }
 }
 

@@ -253,6 +253,7 @@ struct Recovery {
         recovered.forgotten = log.epochs.forgotten
         for (origin, time) in log.epochs.lastTimes {
             recovered.lastTimes[origin.node] = max(recovered.lastTimes[origin.node] ?? .zero, time)
+            recovered.topicWriters.advance(origin, to: log.vector[origin, .system], at: time)
         }
         for (key, topic) in log.topics {
             if !topic.rows.isEmpty { recovered.rows[key] = topic.rows.heads }

@@ -6,6 +6,7 @@ package struct Recovered: Sendable {
     package var lastSequence: UInt64 = 0
     package var vector = VersionVector()
     package var registry = Registry()
+    package var topicWriters = TopicWriters()
     /// The last offset of every partition, by topic. If a topic was deleted and created again, only its new partitions
     /// are included.
     package var heads: [TopicName: Cursor] = [:]

@@ -16,6 +16,8 @@ package struct Sequencer: Sendable {
     package private(set) var vector: VersionVector
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
+    /// The other origins whose topic changes this node holds.
+    package private(set) var topicWriters: TopicWriters
     private var clock: HybridClock
     /// The last offsets of the partitions that other processes wrote: peers, and earlier runs of this node.
     private var heads: CompactDictionary<TopicGeneration, Heads>
@@ -36,6 +38,7 @@ package struct Sequencer: Sendable {
         sequence = start.sequence
         vector = start.vector
         registry = start.registry
+        topicWriters = start.topicWriters
         heads = start.heads
         clock = HybridClock(last: start.time)
         recent = MessageIDCache(settings: settings)
@@ -577,6 +580,7 @@ package struct Sequencer: Sendable {
                     isEarlierCopy: visibility == .earlierCopy, isSyncDeferred: isSyncDeferred,
                     replacedReaders: row?.replaced))
         case .topic(let change):
+            topicWriters.advance(record.origin, to: record.position, at: record.time)
             let transition = registry.merge(change, stamp: stamp).map { withHeads($0) }
             if let transition {
                 forgetEnded(transition)

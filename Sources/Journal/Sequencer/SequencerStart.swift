@@ -9,6 +9,7 @@ package struct SequencerStart: Sendable {
     package var sequence: UInt64
     package var vector: VersionVector
     package var registry: Registry
+    var topicWriters = TopicWriters()
     /// The last offset of every partition, by topic and generation. None belongs to ``origin``, whose epoch is new.
     package var heads = CompactDictionary<TopicGeneration, Heads>()
     /// The timestamp of the newest record that this node has ever written, even before a restart.
@@ -23,6 +24,7 @@ package struct SequencerStart: Sendable {
         self.init(
             origin: origin, sequence: recovered.lastSequence, vector: recovered.vector, registry: recovered.registry,
             time: recovered.lastTimes[origin.node] ?? .zero, recent: recovered.recent)
+        topicWriters = recovered.topicWriters
         rows = recovered.rows
         for (name, cursor) in recovered.heads {
             for (partition, offset) in cursor.offsets {

@@ -18,6 +18,7 @@
 /// - Version 12: each change to a topic's settings includes the topic's owner.
 /// - Version 13: a node confirms a private mask only if it also has the record that created the topic.
 /// - Version 14: a schedule can have readers.
+/// - Version 15: a node that confirms a private mask reports the topic changes that it holds from all origins.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -25,7 +26,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...14)
+    package static let spoken = WireVersions(2...15)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -73,6 +74,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let confirmedCreators: UInt8 = 13
     /// The first version in which a schedule can name the readers of its row.
     package static let scheduleReaders: UInt8 = 14
+    /// The first version in which a node that confirms a private mask reports the topic changes of all origins.
+    package static let topicWriters: UInt8 = 15
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

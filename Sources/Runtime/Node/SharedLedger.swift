@@ -310,6 +310,10 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
 
+    package func topicWriters(since oldest: WallTime) -> [Origin: UInt64] {
+        shared.read { $0.topicWriters }.positions(since: oldest)
+    }
+
     package var fenceReason: String? { shared.fenceReason }
 
     /// Writes internal records, such as the progress of consumers. A fenced node accepts them.

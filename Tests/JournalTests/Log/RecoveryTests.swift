@@ -36,6 +36,24 @@ struct RecoveryTests {
         #expect(reopened.durableThrough == 3 && reopened.appendedThrough == 3)
     }
 
+    @Test("lets the next run report the same recent topic changes as the run that received them")
+    mutating func topicWriters() throws {
+        let creation = author.creation()
+        let (origin, time) = (creation.record.origin, creation.record.time.wall)
+        var running = Sequencer(start: SequencerStart(origin: .third))
+        var batch: [Sequenced] = []
+        _ = running.admit(creation.record, at: time, into: &batch)
+        var log = try Log.open(storage).log
+        try log.store([creation])
+        let (_, recovered) = try Log.open(storage)
+        let restarted = Sequencer(start: SequencerStart(origin: .third, recovered: recovered))
+        let later = time + Duration.seconds(1)
+        for writers in [running.topicWriters, restarted.topicWriters] {
+            #expect(writers.positions(since: time) == [origin: 1])
+            #expect(writers.positions(since: later).isEmpty)
+        }
+    }
+
     @Test("truncates an incomplete batch at the end, and appends in its place")
     mutating func tornTail() throws {
         var log = try Log.open(storage).log

@@ -16,6 +16,10 @@ final class LoopLedger: Ledger {
 
     func registryPosition(of origin: Origin) -> UInt64 { ledger.sequencer.vector[origin, .system] }
 
+    func topicWriters(since oldest: WallTime) -> [Origin: UInt64] {
+        ledger.sequencer.topicWriters.positions(since: oldest)
+    }
+
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let reason = ledger.unavailableReason { return drafts.map { _ in .failure(.internal(reason)) } }
         return ledger.sequence { sequencer, wall, batch in
