@@ -12,6 +12,8 @@ package struct TopicRead: Equatable, Sendable {
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
+    /// Whether the read is part of the node's own work. Such a read does not wait behind the reads of clients.
+    package var isBackground = false
     /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
     /// A message that was published twice can have a copy in two partitions. Normally, a read skips one of the copies.

@@ -1,7 +1,7 @@
 import Journal
 import Model
 
-/// Work for the thread that reads segments.
+/// Work for a thread that reads segments.
 enum DiskRead: Sendable {
     case page(PageTicket, TopicRead, ReadQueue.Reply<TopicPage>)
     case scan(ScanTicket, JournalRead, ReadQueue.Reply<JournalChunk>)
@@ -12,6 +12,14 @@ enum DiskRead: Sendable {
         case page(Result<TopicPage?, StorageError>, TopicRead, ReadQueue.Reply<TopicPage>)
         case scan(Result<ScanBuffer, StorageError>, JournalRead, ReadQueue.Reply<JournalChunk>)
         case scrub(Result<ScrubOutcome, StorageError>)
+    }
+
+    var readClass: ReadClass {
+        switch self {
+        case .page(_, let read, _): ReadClass(of: read)
+        case .scan: .replication
+        case .scrub: .background
+        }
     }
 
     func perform(on storage: any Storage) -> Outcome {

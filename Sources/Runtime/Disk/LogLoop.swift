@@ -103,7 +103,7 @@ struct LogLoop: ~Copyable {
             }
             if !log.isShortOfSpace { reportRecovery() } else if !isStalled { stall(.full) }
         }
-        while isCompacting || reads.inFlight > 0 {
+        while isCompacting || reads.hasInFlight {
             for command in mailbox.drain(until: .distantFuture) { execute(command, written) }
         }
         write(written)
@@ -225,7 +225,9 @@ struct LogLoop: ~Copyable {
             isCompacting = false
             runCompactionStep { log throws(StorageError) in try log.completeCompaction(outcome) }
             writeRepairs()
-        case .diskRead(let outcome): complete(outcome)
+        case .diskRead(let outcome, let readClass):
+            reads.diskReadEnded(readClass)
+            complete(outcome)
         case .close: isClosing = true
         }
     }
@@ -319,11 +321,14 @@ struct LogLoop: ~Copyable {
         guard reads.hasReady else { return }
         let deadline = clocks().monotonic + Self.readTimeLimit
         while let read = reads.next() {
+            let start = clocks().monotonic
             switch read {
             case .journal(let scan, let reply, let buffer): answer(scan, from: buffer, reply)
             case .topic(let topic, let reply): answer(topic, reply)
             }
-            if hasUrgentCommand() || clocks().monotonic >= deadline { return }
+            let end = clocks().monotonic
+            reads.charge(end - start, to: read.readClass)
+            if hasUrgentCommand() || end >= deadline { return }
         }
     }
 
@@ -365,7 +370,6 @@ struct LogLoop: ~Copyable {
     }
 
     private mutating func complete(_ outcome: DiskRead.Outcome) {
-        reads.diskReadEnded()
         switch outcome {
         case .page(.success(let page?), _, let reply): reply(.success(page))
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)

@@ -8,10 +8,10 @@ package protocol LogObserver: Sendable {
     func notify(_ notice: LogThread.Notice)
 }
 
-/// Runs the node's log on its own thread. Three more threads do the slow disk work: one syncs, one compacts and one
-/// reads.
+/// Runs the node's log on its own thread. More threads do the slow disk work: one syncs, one compacts, and one reads
+/// for each ``ReadClass``.
 ///
-/// Appends do not wait for those three threads. Batches that are written during a sync become durable with the next
+/// Appends do not wait for those threads. Batches that are written during a sync become durable with the next
 /// sync.
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
@@ -103,19 +103,23 @@ package final class LogThread: Sendable {
         let compactionThread = Self.worker("roost-compact", for: compactions) {
             mailbox.put(.compacted($0.perform(on: storage)))
         }
-        let reads = DiskMailbox<DiskRead?>()
-        let readThread = Self.worker("roost-read", for: reads) { mailbox.put(.diskRead($0.perform(on: storage))) }
+        let reads = ReadClass.allCases.map { _ in DiskMailbox<DiskRead?>() }
+        let readThreads = ReadClass.allCases.map { readClass in
+            Self.worker(readClass.threadName, for: reads[readClass.rawValue]) { (read: DiskRead) in
+                mailbox.put(.diskRead(read.perform(on: storage), readClass))
+            }
+        }
         // The closure lives as long as the thread. If it captured `log`, that copy would keep the indexes of all
         // recovered messages in memory, even after the messages are deleted.
         let handover = Mutex<Log?>(log)
         let logThread = LinkThread(name: "roost-log") { [weak self] in
             var loop = LogLoop(
-                log: handover.withLock { $0.take()! }, reads: ReadQueue(disk: reads), settings: settings,
+                log: handover.withLock { $0.take()! }, reads: ReadQueue(disks: reads), settings: settings,
                 clocks: clocks, observer: observer)
             loop.run(mailbox, syncs, compactions) { written in self?.backlog.subtract(written, ordering: .relaxed) }
-            reads.put(nil)
+            for queue in reads { queue.put(nil) }
         }
-        threads.withLock { $0 = [logThread, syncThread, compactionThread, readThread] }
+        threads.withLock { $0 = [logThread, syncThread, compactionThread] + readThreads }
     }
 
     /// Starts a thread that calls `perform` for each ticket in the queue. A nil ticket ends the thread.
@@ -247,6 +251,6 @@ enum LogCommand: Sendable {
     indirect case resolve(AbsentRange, RepairOutcome)
     indirect case synced(SyncTicket, StorageError?)
     indirect case compacted(CompactionOutcome)
-    indirect case diskRead(DiskRead.Outcome)
+    indirect case diskRead(DiskRead.Outcome, ReadClass)
     case close
 }

@@ -2,9 +2,10 @@ import DequeModule
 import Journal
 import Model
 
-/// Read requests from clients and peers, started in order.
+/// Read requests from clients, from peers and from the node itself.
 ///
-/// The log thread starts one read at a time, and checks for records to write in between.
+/// The log thread starts one read at a time, and checks for records to write in between. Reads of the same
+/// ``ReadClass`` start in order. The classes get equal shares of the thread's time, so none can starve another.
 ///
 /// The queue needs no size limit, because its sources are limited. Each event loop caps the reads of its clients
 /// (``ServiceQueues``), and each peer connection has only a few reads in progress.
@@ -14,6 +15,13 @@ struct ReadQueue {
     enum Read {
         case topic(TopicRead, Reply<TopicPage>)
         case journal(JournalRead, Reply<JournalChunk>, ScanBuffer? = nil)
+
+        var readClass: ReadClass {
+            switch self {
+            case .topic(let read, _): ReadClass(of: read)
+            case .journal: .replication
+            }
+        }
 
         fileprivate func fail(_ error: StorageError) {
             switch self {
@@ -31,39 +39,67 @@ struct ReadQueue {
         case repaired
     }
 
-    private var ready = Deque<Read>()
+    /// The reads of one class.
+    private struct ClassQueue {
+        /// The queue of the thread that reads segments for this class.
+        let disk: DiskMailbox<DiskRead?>
+        var ready = Deque<Read>()
+        /// The number of reads that this thread has not finished yet.
+        var inFlight = 0
+        /// How much more of the log thread's time this class has used than the others.
+        var debt = Duration.zero
+
+        var hasReady: Bool { !ready.isEmpty && inFlight < ReadQueue.inFlightLimit }
+    }
+
+    /// Indexed by the raw value of ``ReadClass``.
+    private var queues: [ClassQueue]
     private var untilAppended: [Read] = []
     private var untilRepaired: [Read] = []
     /// The log's state at the last attempt to answer the waiting reads. They are retried only when this state changes.
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
 
-    /// The queue of the thread that reads segments.
-    private let disk: DiskMailbox<DiskRead?>
-    /// The number of reads that the disk reader thread has not finished yet.
-    private(set) var inFlight = 0
-    /// The maximum number of reads in flight. Further reads wait, which bounds the memory that reads use.
+    /// The maximum number of reads of one class in flight. Further reads wait, which bounds the memory that reads use.
     private static let inFlightLimit = 16
+    /// A class with this much debt lets the others go first. Below it, clients go first, so that the deletion of a row
+    /// does not normally overtake an earlier read of that row.
+    private static let debtLimit = Duration.milliseconds(2)
 
-    init(disk: DiskMailbox<DiskRead?>) { self.disk = disk }
+    /// - Parameter disks: the queues of the threads that read segments, in the order of `ReadClass.allCases`.
+    init(disks: [DiskMailbox<DiskRead?>]) { queues = disks.map { ClassQueue(disk: $0) } }
 
-    /// Passes a read to the disk reader thread. Call ``diskReadEnded()`` when the result arrives.
+    /// Passes a read to the thread of its class. Call ``diskReadEnded(_:)`` when the result arrives.
     mutating func start(_ read: DiskRead) {
-        inFlight += 1
-        disk.put(read)
+        let index = read.readClass.rawValue
+        queues[index].inFlight += 1
+        queues[index].disk.put(read)
     }
 
-    mutating func diskReadEnded() { inFlight -= 1 }
+    mutating func diskReadEnded(_ readClass: ReadClass) { queues[readClass.rawValue].inFlight -= 1 }
+
+    /// Whether the result of any disk read is outstanding.
+    var hasInFlight: Bool { queues.contains { $0.inFlight > 0 } }
 
     /// Whether there are reads that can be tried now.
-    var hasReady: Bool { !ready.isEmpty && inFlight < Self.inFlightLimit }
+    var hasReady: Bool { queues.contains { $0.hasReady } }
 
-    mutating func add(_ read: Read) { ready.append(read) }
+    mutating func add(_ read: Read) { queues[read.readClass.rawValue].ready.append(read) }
 
     /// Puts `read` back in the queue after its disk access. It goes to the front, because it has already waited its
     /// turn.
-    mutating func resume(_ read: Read) { ready.prepend(read) }
+    mutating func resume(_ read: Read) { queues[read.readClass.rawValue].ready.prepend(read) }
 
-    mutating func next() -> Read? { hasReady ? ready.popFirst() : nil }
+    /// Removes and returns the next read. Report the time that it takes with ``charge(_:to:)``.
+    mutating func next() -> Read? {
+        guard let lowest = queues.lazy.filter({ $0.hasReady }).map({ $0.debt }).min() else { return nil }
+        // Debts never fall below zero, so an idle class cannot save up time and then block the others.
+        for index in queues.indices { queues[index].debt = max(.zero, queues[index].debt - lowest) }
+        guard let index = queues.firstIndex(where: { $0.hasReady && $0.debt < Self.debtLimit }) else { return nil }
+        return queues[index].ready.popFirst()
+    }
+
+    /// Counts the time that the log thread has spent on a read.
+    mutating func charge(_ time: Duration, to readClass: ReadClass) { queues[readClass.rawValue].debt += time }
 
     mutating func park(_ read: Read, until wait: Wait) {
         switch wait {
@@ -75,11 +111,11 @@ struct ReadQueue {
     /// Moves waiting reads back into the queue if the log has changed in a way that may let them proceed.
     mutating func retry(appended: UInt64, repaired: UInt64, isStalled: Bool) {
         if appended != triedState.appended || isStalled != triedState.isStalled {
-            ready += untilAppended
+            for read in untilAppended { add(read) }
             untilAppended = []
         }
         if repaired != triedState.repaired {
-            ready += untilRepaired
+            for read in untilRepaired { add(read) }
             untilRepaired = []
         }
         triedState = (appended, repaired, isStalled)
@@ -87,7 +123,32 @@ struct ReadQueue {
 
     /// Fails all reads with an error.
     mutating func failAll(_ error: StorageError) {
-        for read in ready + untilAppended + untilRepaired { read.fail(error) }
-        (ready, untilAppended, untilRepaired) = ([], [], [])
+        for index in queues.indices {
+            while let read = queues[index].ready.popFirst() { read.fail(error) }
+        }
+        for read in untilAppended + untilRepaired { read.fail(error) }
+        (untilAppended, untilRepaired) = ([], [])
+    }
+}
+
+/// Whom a read is for. Each class has its own queue, and its own thread for disk access.
+enum ReadClass: Int, CaseIterable, Sendable {
+    /// A client's request or subscription.
+    case client
+    /// A scan for a peer.
+    case replication
+    /// The node's own work, such as dispatching to groups, deleting rows and scrubbing. Clients can cause much of this
+    /// work, so it must not share a class with replication.
+    case background
+
+    init(of read: TopicRead) { self = read.isBackground ? .background : .client }
+
+    /// The name of the thread that reads segments for this class.
+    var threadName: String {
+        switch self {
+        case .client: "roost-read"
+        case .replication: "roost-scan"
+        case .background: "roost-read-own"
+        }
     }
 }

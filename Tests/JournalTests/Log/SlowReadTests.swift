@@ -7,7 +7,7 @@ import Testing
 @Suite("While a read waits for the disk, the log's thread", .timeLimit(.minutes(30)))
 struct SlowReadTests {
     enum Reader: CaseIterable {
-        case history, catchUp, peer, scrub
+        case history, catchUp, background, peer, scrub
     }
 
     private var author = Author()
@@ -47,12 +47,13 @@ struct SlowReadTests {
 
     private func read(as reader: Reader, from thread: LogThread) {
         func page(_ mode: TopicRead.Mode) {
-            let read = TopicRead(topic: .news, generation: 1, mode: mode, messageLimit: 10, byteLimit: 1_000)
+            var read = TopicRead(topic: .news, generation: 1, mode: mode, messageLimit: 10, byteLimit: 1_000)
+            read.isBackground = reader == .background
             thread.read(read) { [answers] in answers.put(try? $0.get().messages.compactMap(\.record.message?.offset)) }
         }
         switch reader {
         case .history: page(.history(since: nil, until: nil, before: nil))
-        case .catchUp: page(.following(cursor: Cursor(), after: 0, through: 0))
+        case .catchUp, .background: page(.following(cursor: Cursor(), after: 0, through: 0))
         case .peer:
             let none = [UInt64](repeating: 0, count: Slot.count)
             thread.scan(JournalRead(origin: .first, from: 1, after: none, byteLimit: 10_000)) { [answers] result in
@@ -85,6 +86,17 @@ struct SlowReadTests {
         var all: [[UInt64]?] = []
         while all.count < count, LinkClock.now() < deadline { all += answers.drain(until: deadline) }
         #expect(all == Array(repeating: [1, 2], count: count))
+        thread.close()
+    }
+
+    @Test("answers the reads of all other classes", arguments: [Reader.history, .background, .peer])
+    mutating func otherClasses(blocked: Reader) throws {
+        let thread = try start(blocked, count: 40)
+        for reader in [Reader.history, .background, .peer] where reader != blocked {
+            read(as: reader, from: thread)
+            #expect(answers.drain(until: deadline) == [[1, 2]])
+        }
+        gate.put(true)
         thread.close()
     }
 

@@ -44,7 +44,9 @@ final class LoopReads {
 
     /// Reads a page of messages from the log.
     func readPage(_ id: ReadID, _ read: TopicRead, on loop: FrontLoop) {
-        enqueue(id, as: .logRead, on: loop) { [unowned loop] in loop.reads.startRead(id, read, on: loop) }
+        var read = read
+        read.isBackground = loop.shard.connection(awaiting: id) == nil
+        enqueue(id, as: .logRead, on: loop) { [unowned loop, read] in loop.reads.startRead(id, read, on: loop) }
     }
 
     /// Sends a read to the log, unless an equal read is in progress.
