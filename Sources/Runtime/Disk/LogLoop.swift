@@ -70,8 +70,9 @@ struct LogLoop: ~Copyable {
 
     mutating func run(
         _ mailbox: DiskMailbox<LogCommand>, _ syncs: DiskMailbox<SyncTicket?>,
-        _ compactions: DiskMailbox<CompactionTicket?>, written: (Int) -> Void
+        _ compactions: DiskMailbox<CompactionTicket?>, written: (Int) -> Void, parkedChanged: (Bool) -> Void
     ) {
+        var hadParked = false
         if log.isShortOfSpace { stall(.full) }
         while !isClosing {
             checkIndex(mayHaveShrunk: false)
@@ -87,6 +88,10 @@ struct LogLoop: ~Copyable {
             notifyDurable()
             checkSyncDuration()
             answerReads { mailbox.hasUrgentElement }
+            if reads.hasParked != hadParked {
+                hadParked.toggle()
+                parkedChanged(hadParked)
+            }
             answerSurveys()
             if clocks().monotonic >= scrubAt, let ticket = nextScrubTicket() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }

@@ -79,6 +79,7 @@ package final class LogThread: Sendable {
     /// The compaction thread's queue. It holds at most one job.
     private let compactions = DiskMailbox<CompactionTicket?>()
     private let backlog = Atomic<Int>(0)
+    private let areReadsParked = Atomic<Bool>(false)
     private let settings: Settings
     private let threads: Mutex<[LinkThread]>
 
@@ -116,7 +117,10 @@ package final class LogThread: Sendable {
             var loop = LogLoop(
                 log: handover.withLock { $0.take()! }, reads: ReadQueue(disks: reads), settings: settings,
                 clocks: clocks, observer: observer)
-            loop.run(mailbox, syncs, compactions) { written in self?.backlog.subtract(written, ordering: .relaxed) }
+            loop.run(
+                mailbox, syncs, compactions,
+                written: { bytes in self?.backlog.subtract(bytes, ordering: .relaxed) },
+                parkedChanged: { hasParked in self?.areReadsParked.store(hasParked, ordering: .relaxed) })
             for queue in reads { queue.put(nil) }
         }
         threads.withLock { $0 = [logThread, syncThread, compactionThread] + readThreads }
@@ -173,6 +177,9 @@ package final class LogThread: Sendable {
 
     /// Whether the write backlog is within its limit. Publishes must be refused while it is not.
     package var hasRoom: Bool { backlog.load(ordering: .relaxed) <= settings.backlogLimit }
+
+    /// Whether any read waits for a repair, or for records to be written.
+    package var hasParkedReads: Bool { areReadsParked.load(ordering: .relaxed) }
 
     /// Tells the log not to expect a range of records, because no node has them any more.
     package func skip(_ run: AbsentRange) { mailbox.put(.skip(run)) }

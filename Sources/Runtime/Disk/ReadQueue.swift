@@ -83,6 +83,9 @@ struct ReadQueue {
     /// Whether there are reads that can be tried now.
     var hasReady: Bool { queues.contains { $0.hasReady } }
 
+    /// Whether any read waits for a repair, or for records to be written.
+    var hasParked: Bool { !untilAppended.isEmpty || !untilRepaired.isEmpty }
+
     mutating func add(_ read: Read) { queues[read.readClass.rawValue].ready.append(read) }
 
     /// Puts `read` back in the queue after its disk access. It goes to the front, because it has already waited its

@@ -20,6 +20,8 @@ extension Engine: NodeServices {
         }
     }
 
+    package var hasParkedReads: Bool { log.hasParkedReads }
+
     package func describe(
         _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void
     ) {

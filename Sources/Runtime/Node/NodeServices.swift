@@ -16,6 +16,9 @@ package protocol NodeServices: Sendable {
     /// Reads from the log.
     func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void)
 
+    /// Whether any read of the log waits for a repair, or for records to be written.
+    var hasParkedReads: Bool { get }
+
     /// Describes topics, in the given order. The subscriber counts cover the whole cluster.
     func describe(
         _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)

@@ -144,6 +144,8 @@ final class LoneNode: NodeServices {
     let identity = NodeIdentity(id: NodeID(rawValue: 1), name: "lone", cluster: "test")
     private let mail: EndlessMail?
     private let entries = Mutex<[AuditEntry]>([])
+    /// The reads of the topic `slow`, which never get an answer. `checks` counts the uses of ``hasParkedReads``.
+    let slowReads = Mutex<(count: Int, checks: Int, areParked: Bool)>((0, 0, false))
     /// Yields once for each cancelled query that begins with `SELECT 'endless'`. Such a query never answers.
     let (cancelledQueries, endlessQueries) = AsyncStream.makeStream(of: Void.self)
 
@@ -156,7 +158,15 @@ final class LoneNode: NodeServices {
     func replicasAreAwaited() {}
 
     func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void) {
-        reply(.failure(.notSupported("no log here")))
+        guard read.topic.text == "slow" else { return reply(.failure(.notSupported("no log here"))) }
+        slowReads.withLock { $0.count += 1 }
+    }
+
+    var hasParkedReads: Bool {
+        slowReads.withLock {
+            $0.checks += 1
+            return $0.areParked
+        }
     }
 
     func describe(_ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)

@@ -87,8 +87,8 @@ package struct ServiceQueues {
     }
 
     /// Lets new log reads start even though slow ones are still running: the slow reads no longer count towards the
-    /// concurrency limit. Call this method regularly. A read is slow when, for example, it waits for a damaged part of
-    /// the log to be repaired.
+    /// concurrency limit. Call this method regularly while ``NodeServices/hasParkedReads`` is true. At other times,
+    /// reads are slow because the log is busy, and more reads would only make its queue grow without limit.
     mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
 }
 
