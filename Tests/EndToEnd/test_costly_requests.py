@@ -205,6 +205,26 @@ def test_a_write_costs_a_loop_the_same_however_many_readers_its_row_has(guarded,
     assert many < TOLERANCE / 2 * few
 
 
+@pytest.mark.parametrize("text", ["\u1f82" * 82 + "\u0301", "\u01d6" * 123 + "\u0301"], ids=["greek", "latin"])
+def test_reading_a_row_does_not_normalize_its_readers_again(guarded, topic, text):
+    def read(table, name):
+        ask_all(wire, "create-topic", [{"topicName": table, "kind": "table"}])
+        write = {"topicName": table, "message": {"n": 1}, "ack": "stored"}
+        lists = [[f"{key}-{number}{name}" for number in range(16)] for key in range(50)]
+        rows = [{**write, "key": str(key), "readers": {"users": users}} for key, users in enumerate(lists)]
+        ask_all(wire, "publish", rows * 2)
+        # Push the rows out of the node's cache of recent records.
+        ask_all(wire, "publish", [{"topicName": topic, "message": "x" * 50_000, "ack": "stored"}] * 200)
+        # The limits differ, so that the node cannot reuse a page.
+        requests = [{"topicName": table, "limit": limit} for limit in range(100, 108)]
+        return min(cpu_seconds(guarded, lambda: ask_all(wire, "history", [request])) for request in requests)
+
+    with contextlib.closing(Wire(guarded, token=guarded.token)) as wire:
+        ask_all(wire, "create-topic", [{"topicName": topic}])
+        plain, marked = read(f"{topic}/plain", "x" * len(text.encode())), read(f"{topic}/marked", text)
+    assert marked < TOLERANCE * plain
+
+
 def test_a_resume_costs_the_same_however_many_messages_follow_its_cursor(one_loop, wire):
     def resume(topic, count):
         ask_all(wire, "create-topic", [{"topicName": topic, "retention": {"messages": count}}])

@@ -30,6 +30,31 @@ struct RowReadersTests {
         for name in ["zoe", composed] { #expect(readers.include(Principal(user: name, roles: []))) }
     }
 
+    @Test(
+        "are normalized exactly as Swift normalizes them",
+        arguments: [
+            "aq\u{E2}\u{1EA1}\u{212A}\u{301}\u{302}\u{305}\u{316}\u{323}\u{344}",
+            "\u{3B1}\u{1F82}\u{2190}\u{4E00}\u{300}\u{313}\u{338}\u{345}",
+            "\u{1100}\u{1161}\u{11A8}\u{AC00}\u{AC01}\u{AC1C}\u{301}",
+            "\u{DD9}\u{DCF}\u{DCA}\u{304B}\u{3099}\u{11099}\u{110BA}\u{2F800}",
+            "\u{105D2}\u{307}\u{1611E}\u{16121}\u{16D63}\u{16D67}",
+        ])
+    func normalization(alphabet: String) {
+        let letters: [String] = alphabet.unicodeScalars.map { String($0) }
+        var names = [""]
+        for _ in 0..<4 {
+            let shorter = names
+            names = []
+            for name in shorter { for letter in letters { names.append(name + letter) } }
+            for name in names {
+                var expected: [UInt8] = []
+                name._withNFCCodeUnits { expected.append($0) }
+                let found = Array(RowReaders(users: [name], groups: []).users[0].utf8)
+                #expect(found == expected)
+            }
+        }
+    }
+
     @Test("count a name in the row's weight once more only if it is not a former reader")
     func weight() {
         // Each of these names takes 256 bytes of memory, so it adds 1 to the weight.

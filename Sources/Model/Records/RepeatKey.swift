@@ -18,7 +18,7 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
         var hasher = Hasher()
         // Hash the topic's full text. Its precomputed hash has only 32 bits, which is too few to tell all topics apart.
         hasher.combine(topic.text)
-        hasher.combine(publisher)
+        hasher.combine(name: publisher)
         hasher.combine(messageID)
         if Self.comparesContent(source: source, publisher) {
             hasher.combine(event)

@@ -7,7 +7,16 @@ struct GroupLists: Equatable, Sendable {
     /// list continue to share it.
     private static let limit = 1_024
 
-    private var lists: Set<[String]> = []
+    /// A list that is hashed without normalizing its names again.
+    private struct List: Hashable, Sendable {
+        let names: [String]
+
+        func hash(into hasher: inout Hasher) {
+            for name in names { hasher.combine(name: name) }
+        }
+    }
+
+    private var lists: Set<List> = []
 
     /// Returns `change` with its list of groups replaced by the shared copy of that list.
     mutating func sharingGroups(of change: TopicChange) -> TopicChange {
@@ -35,7 +44,7 @@ struct GroupLists: Equatable, Sendable {
     private mutating func shared(_ groups: [String]) -> [String] {
         guard !groups.isEmpty else { return groups }
         if lists.count >= Self.limit { lists.removeAll() }
-        return lists.insert(groups).memberAfterInsert
+        return lists.insert(List(names: groups)).memberAfterInsert.names
     }
 
     /// Always true: this type is only a cache, and must not affect the comparison of two ``Registry`` values.

@@ -48,7 +48,11 @@ package struct DisplacedReaders: Sendable {
 extension RowHead {
     /// Returns the ``writerHash`` of a user, which is never 0. Each process has a secret seed, so a client cannot
     /// choose a name that collides.
-    package static func writerHash(of user: String) -> UInt32 { UInt32(truncatingIfNeeded: user.hashValue) | 1 }
+    package static func writerHash(of user: String) -> UInt32 {
+        var hasher = Hasher()
+        hasher.combine(name: user)
+        return UInt32(truncatingIfNeeded: hasher.finalize()) | 1
+    }
 
     /// Whether this version, which outranks `loser`, may have taken a private row away from its readers.
     ///

@@ -48,7 +48,9 @@ extension RowReaders {
     static func decode(from reader: inout ByteReader) throws(FormatError) -> RowReaders {
         func names() throws(FormatError) -> [String] {
             var names: [String] = []
-            for _ in 0..<(try reader.count(upTo: limit)) { names.append(try reader.string()) }
+            let count = try reader.count(upTo: limit)
+            names.reserveCapacity(count)
+            for _ in 0..<count { names.append(try reader.string()) }
             return names
         }
         let users = try names()

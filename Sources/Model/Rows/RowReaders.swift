@@ -60,6 +60,8 @@ package struct RowReaders: Equatable, Sendable {
     var isWithinLimits: Bool { users.count + groups.count <= Self.limit && byteCount <= Self.byteLimit }
 
     private static func ordered(_ names: [String]) -> [String] {
+        // A decoded list is already in order, unless an older version wrote it.
+        if names.indices.dropFirst().allSatisfy({ names[$0 - 1].bytesPrecede(names[$0]) }) { return names }
         var ordered: [String] = []
         for name in names.sorted(by: { $0.bytesPrecede($1) }) where ordered.last?.hasSameBytes(as: name) != true {
             ordered.append(name)

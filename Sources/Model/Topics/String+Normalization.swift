@@ -4,10 +4,20 @@ extension String {
     /// If this is true for two strings, comparing their bytes gives the same result as `==`. To guarantee that, the
     /// check uses Swift's own normalization. Foundation's normalization misses newer combining marks and some Hangul
     /// syllables.
-    package var isComposed: Bool { utf8.allSatisfy { $0 < 0x80 } || composedBytes.elementsEqual(utf8) }
+    package var isComposed: Bool { isCertainlyComposed || normalizedBytes().elementsEqual(utf8) }
+
+    private var isCertainlyComposed: Bool {
+        var text = self
+        // Text below U+0300 is always normalized. The first byte of U+0300 is 0xCC.
+        let isPlain = text.withUTF8 { bytes in bytes.allSatisfy { $0 < 0xCC } }
+        return isPlain || CompositionCheck.shared.accepts(text)
+    }
 
     /// The UTF-8 bytes of the text in Unicode Normalization Form C.
-    package var composedBytes: [UInt8] {
+    package var composedBytes: [UInt8] { isCertainlyComposed ? Array(utf8) : normalizedBytes() }
+
+    /// Runs Swift's normalization, which is slow even if the text is already normalized.
+    func normalizedBytes() -> [UInt8] {
         var composed: [UInt8] = []
         composed.reserveCapacity(utf8.count)
         _withNFCCodeUnits { composed.append($0) }
@@ -16,7 +26,7 @@ extension String {
 
     /// The text in Unicode Normalization Form C.
     package var composed: String {
-        utf8.allSatisfy { $0 < 0x80 } ? self : String(decoding: composedBytes, as: UTF8.self)
+        isCertainlyComposed ? self : String(decoding: normalizedBytes(), as: UTF8.self)
     }
 
     /// Whether both texts have the same UTF-8 bytes. Unlike `==`, this method does not normalize them, so it is fast
@@ -54,6 +64,17 @@ extension String {
         // prefix.
         let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")
         return terminated < otherTerminated
+    }
+}
+
+extension Hasher {
+    /// Adds a name, so that all its Unicode spellings have the same hash. Unlike `combine(_:)`, this method is fast for
+    /// every name that is already normalized.
+    mutating func combine(name: String) {
+        var composed = name.composed
+        composed.withUTF8 { self.combine(bytes: UnsafeRawBufferPointer($0)) }
+        // UTF-8 never contains this byte, so it separates the name from the next value.
+        combine(UInt8.max)
     }
 }
 
