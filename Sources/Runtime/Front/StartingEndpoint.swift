@@ -1,7 +1,6 @@
 import Glibc
 import Model
 import NIOCore
-import NIOHTTP1
 import NIOPosix
 
 /// Answers health checks while the node reads its data directory and catches up with its peers. The real server
@@ -9,11 +8,15 @@ import NIOPosix
 ///
 /// `/healthz` is answered with 200, because the process is alive. Every other request gets 503 and a note that the node
 /// is starting.
+///
+/// The memory guard does not run yet, so each connection may use only a small, fixed amount of memory.
 struct StartingEndpoint: Sendable {
     /// Maximum number of connections. Further ones are closed at once.
     private static let connectionLimit = 256
     /// Each connection is closed after this time.
     private static let timeout: TimeAmount = .seconds(5)
+    /// The size of a connection's receive buffer.
+    private static let receiveBytes = 4_096
     static let reason = "this node is starting: it reads its data directory, or gets the topics of its peers"
 
     private let group: MultiThreadedEventLoopGroup
@@ -27,14 +30,17 @@ struct StartingEndpoint: Sendable {
         let bootstrap = ServerBootstrap(group: group)
             .serverChannelOption(.backlog, value: FrontListener.backlog)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
+            .childChannelOption(.recvAllocator, value: FixedSizeRecvByteBufferAllocator(capacity: receiveBytes))
             .childChannelInitializer { channel in
                 channel.eventLoop.makeCompletedFuture {
                     let count = visitors.value ?? 0
                     guard count < connectionLimit else { return channel.close(promise: nil) }
                     visitors.value = count + 1
-                    channel.closeFuture.whenComplete { _ in visitors.value = (visitors.value ?? 1) - 1 }
-                    channel.eventLoop.scheduleTask(in: timeout) { channel.close(promise: nil) }
-                    try channel.pipeline.syncOperations.configureHTTPServerPipeline(withErrorHandling: true)
+                    let timer = channel.eventLoop.scheduleTask(in: timeout) { channel.close(promise: nil) }
+                    channel.closeFuture.whenComplete { _ in
+                        timer.cancel()  // A pending timer would keep the closed channel in memory.
+                        visitors.value = (visitors.value ?? 1) - 1
+                    }
                     try channel.pipeline.syncOperations.addHandler(StartingAnswer())
                 }
             }
@@ -68,30 +74,39 @@ struct StartingEndpoint: Sendable {
 
 /// Answers one HTTP request while the node is starting, and closes the connection. The client must reconnect for its
 /// next request, so it reaches the normal HTTP server as soon as the node has started.
+///
+/// The answer depends only on the first bytes of the request. The rest is read and discarded.
 private final class StartingAnswer: ChannelInboundHandler {
-    typealias InboundIn = HTTPServerRequestPart
-    typealias OutboundOut = HTTPServerResponsePart
+    typealias InboundIn = ByteBuffer
+    typealias OutboundOut = ByteBuffer
 
-    private var isHealth = false
+    /// This many bytes are enough for a method and `/healthz?`.
+    private static let prefixLimit = 32
+
+    private var received: [UInt8] = []
+    private var hasAnswered = false
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-        switch unwrapInboundIn(data) {
-        case .head(let head): isHealth = head.uri == "/healthz" || head.uri.hasPrefix("/healthz?")
-        case .body: break
-        case .end: answer(context)
-        }
+        guard !hasAnswered else { return }
+        let room = Self.prefixLimit - received.count
+        received.append(contentsOf: unwrapInboundIn(data).readableBytesView.prefix(room))
+        // A request line consists of the method, the target and the version (RFC 9112 §3).
+        let words: [ArraySlice<UInt8>] = received.split(separator: UInt8(ascii: " "))
+        guard words.count > 2 || received.count == Self.prefixLimit else { return }
+        hasAnswered = true
+        let target = words.count > 1 ? String(decoding: words[1], as: UTF8.self) : ""
+        answer(isHealth: target == "/healthz" || target.hasPrefix("/healthz?"), context)
     }
 
-    private func answer(_ context: ChannelHandlerContext) {
+    private func answer(isHealth: Bool, _ context: ChannelHandlerContext) {
         let text = isHealth ? "ok\n" : "\(StartingEndpoint.reason)\n"
-        var headers: HTTPHeaders = [
-            "content-type": "text/plain; charset=utf-8", "content-length": "\(text.utf8.count)", "connection": "close",
-        ]
-        if !isHealth { headers.add(name: "retry-after", value: "1") }
-        let head = HTTPResponseHead(version: .http1_1, status: isHealth ? .ok : .serviceUnavailable, headers: headers)
-        context.write(wrapOutboundOut(.head(head)), promise: nil)
-        context.write(wrapOutboundOut(.body(.byteBuffer(context.channel.allocator.buffer(string: text)))), promise: nil)
+        var response = isHealth ? "HTTP/1.1 200 OK\r\n" : "HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\n"
+        response += "content-type: text/plain; charset=utf-8\r\ncontent-length: \(text.utf8.count)\r\n"
+        response += "connection: close\r\n\r\n\(text)"
         let channel = context.channel
-        context.writeAndFlush(wrapOutboundOut(.end(nil))).whenComplete { _ in channel.close(promise: nil) }
+        // Close only the output. Otherwise a client that is still sending could lose the answer (RFC 9112 §9.6).
+        context.writeAndFlush(wrapOutboundOut(channel.allocator.buffer(string: response))).whenComplete { _ in
+            channel.close(mode: .output, promise: nil)
+        }
     }
 }
