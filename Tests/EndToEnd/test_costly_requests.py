@@ -12,7 +12,7 @@ import mqtt
 from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
 from live import Gone, Refused, connect
-from loop_probes import loop_cpu_seconds
+from loop_probes import PONG, loop_cpu_seconds
 from tokens import token
 from wire import Wire, masked
 
@@ -386,3 +386,28 @@ def test_the_properties_of_a_retained_message_cost_about_as_much_as_its_payload(
         return cpu_seconds(one_loop, subscribe_repeatedly)
 
     assert cost("properties", b"x", large) < cost("payload", large, b"") * TOLERANCE
+
+
+def test_a_duplicate_costs_no_more_than_a_new_message_while_many_replies_wait(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    names = [f"room/{number}" for number in range(100)]
+    with Cluster(2) as cluster, contextlib.ExitStack() as stack:
+        node, peer = cluster
+        first, *others = (stack.enter_context(contextlib.closing(Wire(node))) for _ in range(6))
+        first.write_all(
+            json.dumps({"id": 1, "method": "create-topic", "attributes": {"topicName": name}}) for name in names
+        )
+
+        def publish(wire, count, **attributes):
+            for _ in range(count):
+                wire.say("publish", topicName=names, message=1, ack="replicated", **attributes)
+            wire.say("ping")
+            while PONG not in wire.receive():
+                pass
+
+        peer.pause()
+        publish(first, 1, messageId="same")
+        new = loop_cpu_seconds(node, lambda: [publish(wire, 90) for wire in others])
+        duplicates = loop_cpu_seconds(node, lambda: publish(first, 90, messageId="same"))
+        # There are fewer duplicates, but on a busy machine all other replies can time out meanwhile.
+        assert duplicates < TOLERANCE * new

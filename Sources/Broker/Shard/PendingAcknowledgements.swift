@@ -94,8 +94,9 @@ package struct PendingAcknowledgements {
     }
 
     private mutating func scheduleDeadline(_ turn: inout Turn) {
+        guard !isDeadlineScheduled else { return }
         let earliest = min(stored.earliest, replicated.earliest)
-        guard !isDeadlineScheduled, earliest < .distantFuture else { return }
+        guard earliest < .distantFuture else { return }
         isDeadlineScheduled = true
         turn.schedule(.acknowledgements, at: earliest + limit)
     }
@@ -104,37 +105,44 @@ package struct PendingAcknowledgements {
     /// records up to the local sequence number `through` have already reached that level.
     private struct Level {
         private(set) var through: UInt64
+        /// The replies that arrived in the order of their sequence numbers, oldest first.
         private var entries = Deque<Entry>()
-        /// An upper bound for the sequence numbers of the entries.
+        /// The other replies, oldest first. For example, a duplicate publish has the sequence number of the original
+        /// message. It must not wait for later records, or a retry could never succeed while the replicas lag.
+        private var outOfOrder = Deque<Entry>()
+        /// An upper bound for the sequence numbers of all replies.
         private var highest: UInt64 = 0
-        /// A lower bound: every entry's `startTime` is at or after this time.
-        private(set) var earliest = MonotonicTime.distantFuture
-        /// When `entries` grows to this size, `sweepIfDue` removes the abandoned entries.
+        /// A lower bound for the sequence numbers in `outOfOrder`.
+        private var lowestOutOfOrder = UInt64.max
+        /// At this number of replies, `sweepIfDue` removes the abandoned ones.
         private var sweepCount = PendingAcknowledgements.minimumSweepCount
 
         init(through: UInt64) { self.through = through }
 
-        var isEmpty: Bool { entries.isEmpty }
+        var isEmpty: Bool { entries.isEmpty && outOfOrder.isEmpty }
 
-        /// Inserts a reply, keeping the replies sorted by sequence number. The reply to a duplicate publish can land in
-        /// the middle, because it uses the sequence number of the original message.
+        /// When the oldest reply was deferred; the distant future if there is none.
+        var earliest: MonotonicTime {
+            min(entries.first?.startTime ?? .distantFuture, outOfOrder.first?.startTime ?? .distantFuture)
+        }
+
         mutating func append(_ entry: consuming Entry) {
-            earliest = min(earliest, entry.startTime)
             guard entry.sequence < highest else {
                 highest = entry.sequence
                 return entries.append(entry)
             }
-            var index = entries.count
-            while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }
-            entries.insert(entry, at: index)
+            lowestOutOfOrder = min(lowestOutOfOrder, entry.sequence)
+            outOfOrder.append(entry)
         }
 
         mutating func sweepIfDue(removing isAbandoned: (Entry) -> Bool) {
-            guard entries.count >= sweepCount else { return }
+            guard entries.count + outOfOrder.count >= sweepCount else { return }
             entries.removeAll(where: isAbandoned)
-            sweepCount = max(PendingAcknowledgements.minimumSweepCount, 2 * entries.count)
+            outOfOrder.removeAll(where: isAbandoned)
+            sweepCount = max(PendingAcknowledgements.minimumSweepCount, 2 * (entries.count + outOfOrder.count))
         }
 
+        /// Removes and returns the replies up to `sequence`, sorted by sequence number.
         mutating func advance(to sequence: UInt64) -> [Entry] {
             // This runs after every input, and usually nothing has changed.
             guard sequence > through else { return [] }
@@ -143,16 +151,26 @@ package struct PendingAcknowledgements {
             var reached: [Entry] = []
             reached.reserveCapacity(count)
             for _ in 0..<count { reached.append(entries.removeFirst()) }
-            if entries.isEmpty { self = Level(through: through) }
+            if lowestOutOfOrder <= sequence {
+                lowestOutOfOrder = .max
+                for _ in 0..<outOfOrder.count {
+                    let entry = outOfOrder.removeFirst()
+                    if entry.sequence <= sequence { reached.append(entry) } else { append(entry) }
+                }
+                reached.sort { $0.sequence < $1.sequence }
+            }
+            if isEmpty { self = Level(through: through) }
             return reached
         }
 
+        /// Removes and returns the replies that have waited for `limit`.
         mutating func expire(after limit: Duration, at now: MonotonicTime) -> [Entry] {
-            guard earliest + limit <= now else { return [] }
-            let expired: [Entry] = entries.filter { $0.startTime + limit <= now }
-            entries.removeAll { $0.startTime + limit <= now }
-            earliest = entries.map(\.startTime).min() ?? .distantFuture
-            if entries.isEmpty { self = Level(through: through) }  // Releases the memory.
+            var expired: [Entry] = []
+            while let start = entries.first?.startTime, start + limit <= now { expired.append(entries.removeFirst()) }
+            while let start = outOfOrder.first?.startTime, start + limit <= now {
+                expired.append(outOfOrder.removeFirst())
+            }
+            if isEmpty { self = Level(through: through) }  // Releases the memory.
             return expired
         }
     }
