@@ -300,6 +300,23 @@ struct ManyTopicsTests {
         #expect(replies.reduce(0, +) == 101 && replies.allSatisfy { $0 <= 2 * Self.perTurn }, "\(replies)")
     }
 
+    @Test("spreads subscriptions that waited for the same confirmation over several turns", arguments: [false, true])
+    func confirmedTogether(responds: Bool) {
+        bench.create("fast", durability: .memory)
+        let owner = bench.open(1)
+        _ = bench.lines(owner)
+        var command = Command.Subscribe(filters: [filter("fast")])
+        command.responds = responds
+        for _ in 0..<600 { bench.send(.subscribe(command), from: owner) }
+        bench.confirm()
+        // The next step of a responder is to ask for another confirmation.
+        let first = bench.lines(owner)
+        #expect(first.count + bench.interests.count == 256)
+        bench.runUntilIdle()
+        let replies = (first + bench.lines(owner)).filter { $0.hasPrefix("subscribed") }
+        #expect(replies.count == 600)
+    }
+
     @Test("visits no topics to unsubscribe from wildcards that the client does not have")
     func unknownWildcards() {
         bench.send(.follow("a/#"), from: client)

@@ -515,6 +515,7 @@ private final class Crowd {
         let responder = newcomer()
         bench.send(.follow("work", responds: true), from: responder)
         confirm()
+        while bench.hasWorkLeft { bench.turn() }
         _ = bench.announced()
         bench.send(ask, from: client)
         return count(.reply(Command.RequestReply(replyTo: lastRequest, payload: [49], isLast: true)), from: responder)

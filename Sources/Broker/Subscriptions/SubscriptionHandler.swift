@@ -307,8 +307,17 @@ final class SubscriptionHandler {
     }
 
     /// Called when the confirmation `id` has arrived or timed out. If the subscription `task` was waiting for it,
-    /// continues to set up that subscription.
+    /// continues to set up that subscription, or queues the next step.
     func endWait(of task: SubscribeTask.ID, for id: InterestID, _ turn: inout Turn) {
-        if context.subscriptions.endWait(of: task, for: id) { continueSubscribing(task, &turn) }
+        guard context.subscriptions.endWait(of: task, for: id) else { return }
+        let connection = context.subscriptions[existingTask: task].connection
+        if topicWork.admitConfirmed(of: connection) {
+            continueSubscribing(task, &turn)
+        } else if context.subscriptions[existingTask: task].isAnnounced {
+            topicWorker.enqueue(.start(task), of: connection, &turn)
+        } else {
+            let step: (inout Turn) -> Void = { [unowned self] later in self.continueSubscribing(task, &later) }
+            topicWorker.enqueue(.announce(step), of: connection, &turn)
+        }
     }
 }

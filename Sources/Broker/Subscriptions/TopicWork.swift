@@ -18,7 +18,13 @@ package final class TopicWork {
     /// subscription whose reply repeats a large cursor. Each repeated entry counts as a topic.
     static let unreadTopicLimit = 4_096
 
+    /// How many subscriptions can continue at once after waiting for a confirmation, between two rounds of work.
+    /// Further ones are queued. Any number of subscriptions can be waiting for the same slow node.
+    private static let confirmedLimit = 256
+
     package enum Job {
+        /// Stores a subscription's queue group, or tells the other nodes about its responder or group member.
+        case announce((inout Turn) -> Void)
         /// Finds where a subscription starts in each of its topics. A wildcard can match many topics, so this can take
         /// several steps. `after` is the last topic that has been handled so far.
         case start(SubscribeTask.ID, after: TopicName? = nil)
@@ -74,6 +80,8 @@ package final class TopicWork {
     /// How many more topics can be processed in this iteration of the event loop.
     private(set) var left: Int
     private let topicsPerTurn: Int
+    /// How many subscriptions count towards ``confirmedLimit``.
+    private var confirmedCount = 0
     /// Whether the next round of work is scheduled.
     private var isScheduled = false
     /// The queued jobs of each session. A session with a running job keeps its entry, even if its queue is empty, so
@@ -115,7 +123,15 @@ package final class TopicWork {
 
     package func resetBudget() {
         left = topicsPerTurn
+        confirmedCount = 0
         isScheduled = false
+    }
+
+    /// Returns whether a subscription that has got its confirmation may continue at once, and if so, counts it.
+    func admitConfirmed(of connection: ConnectionID) -> Bool {
+        guard confirmedCount < Self.confirmedLimit, !isBusy(with: connection) else { return false }
+        confirmedCount += 1
+        return true
     }
 
     /// Whether the caller must schedule another round of jobs, in a later iteration of the event loop.

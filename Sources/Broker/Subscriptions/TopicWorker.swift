@@ -47,6 +47,12 @@ final class TopicWorker {
         scheduleTopicWork(&turn)
     }
 
+    /// Queues a session's job for a later round of work, even if the job is cheap.
+    func enqueue(_ job: TopicWork.Job, of connection: ConnectionID, _ turn: inout Turn) {
+        topicWork.append(job, of: connection)
+        scheduleTopicWork(&turn)
+    }
+
     /// Checks a session's permissions now, or queues the check. See ``runOrEnqueue(_:_:_:)``.
     func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = context.sessions[sessionIndex].connection
@@ -87,7 +93,7 @@ final class TopicWorker {
             context.subscriptions[task: id]?.filter.exact != nil && repeatedEntryCount(of: id) == 0
         case .unsubscribe(let filters, _, _): filters.allSatisfy { $0.exact != nil }
         case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
-        case .startPostponed, .continueActivation, .checkAccess: false
+        case .announce, .startPostponed, .continueActivation, .checkAccess: false
         }
     }
 
@@ -111,7 +117,7 @@ final class TopicWorker {
     private func mayCauseLargeReply(_ job: TopicWork.Job) -> Bool {
         switch job {
         case .start, .startPostponed, .activate: !isCheap(job)
-        case .continueActivation, .unsubscribe, .leave, .checkAccess: false
+        case .announce, .continueActivation, .unsubscribe, .leave, .checkAccess: false
         }
     }
 
@@ -148,6 +154,9 @@ final class TopicWorker {
     /// - Returns: the rest of the job; nil if it is done.
     private func perform(_ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> TopicWork.Job? {
         switch job {
+        case .announce(let announce):
+            announce(&turn)
+            return nil
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .startPostponed:
             // A session may hold only a limited number of start positions. Check that limit again, because the session
