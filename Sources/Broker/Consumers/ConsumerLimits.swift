@@ -70,7 +70,7 @@ enum ConsumerLimits {
     static let sessions = 4
 
     /// How long a consumer that has moved to this node waits for messages that have not been replicated here yet. After
-    /// this time, the missing messages are reported as lost.
+    /// this time, the missing messages are reported as lost, and the consumer continues with other messages.
     static let replicationWait: Duration = .seconds(60)
     /// During ``replicationWait``, how often a consumer checks whether the messages have arrived.
     static let replicationPoll: Duration = .milliseconds(50)

@@ -94,7 +94,9 @@ final class ConsumerLoader {
     }
 
     /// Starts to load the message for a pending delivery from the log. This is needed after the delivery was restored
-    /// from storage, or its message was unloaded to save memory. Returns false if the message's topic no longer exists.
+    /// from storage, or its message was unloaded to save memory.
+    ///
+    /// - Returns: false if the caller must drop the delivery, because this node lacks the topic or the message.
     func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)
@@ -103,25 +105,49 @@ final class ConsumerLoader {
             consumer.retry(after: ConsumerLimits.replicationPoll, &turn)
             return true
         }
+        if isMissing(delivery.offset, of: partition, in: name) {
+            stopWaiting(for: delivery, of: consumer, &turn)
+            return false
+        }
         guard let topic = context.topics.index(of: name),
             context.topics[topic].definition.generation == partition.generation
         else { return false }
         let before = Cursor([partition: max(1, delivery.offset) - 1])
         let mode = TopicRead.Mode.following(cursor: before, after: 0, through: context.topics.deliveredThrough)
         let limit = delivery.wasUnloaded ? ConsumerLimits.reloadedMessages : ConsumerLimits.readAhead
-        read(topic, mode, for: .deliveries(wanted), limit: limit, consumer, &turn)
+        let arrived: [PendingDelivery] = wanted.filter { !isMissing($0.offset, of: partition, in: name) }
+        read(topic, mode, for: .deliveries(arrived), limit: limit, consumer, &turn)
         return true
+    }
+
+    /// Reports a missing message as lost, but lets the consumer read it if it still arrives.
+    ///
+    /// This node cannot tell whether it is far behind or the message is gone: peers do not send the offsets of expired
+    /// messages and replaced rows. So waiting without a limit could block the consumer forever.
+    private func stopWaiting(for delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
+        let (name, partition) = (delivery.topic, delivery.partition)
+        if let topic = context.topics[name]?.definition, topic.kind == .stream, topic.generation == partition.generation
+        {
+            let gap = Gap(partition: partition, from: delivery.offset, to: delivery.offset, reason: .lost)
+            report(gap, in: name, to: consumer, &turn)
+        }
+        // A message that is read again gets a new number, so the client could not recognize it as a duplicate.
+        let isExactlyOnce: Bool = consumer.subscriptions.matching(name).contains { $0.guarantee == .exactlyOnce }
+        if delivery.tag.isEmpty, !isExactlyOnce { consumer.reader.markUnread(from: delivery) }
+    }
+
+    /// Whether a message has not been replicated to this node. False for memory topics and deleted topics.
+    private func isMissing(_ offset: UInt64, of partition: Partition, in name: TopicName) -> Bool {
+        guard partition.generation > context.deletedGeneration(of: name) else { return false }
+        guard let state = context.topics[name] else { return true }
+        return state.delivered[partition] < offset && state.definition.durability != .memory
     }
 
     /// Whether a resumed consumer should wait for a message that has not been replicated to this node yet.
     private func isOnItsWay(
         _ offset: UInt64, of partition: Partition, in name: TopicName, _ consumer: Consumer, at now: Now
     ) -> Bool {
-        guard now.monotonic < consumer.reader.waitsUntil, partition.generation > context.deletedGeneration(of: name)
-        else { return false }
-        if let state = context.topics[name],
-            state.delivered[partition] >= offset || state.definition.durability == .memory
-        {
+        guard now.monotonic < consumer.reader.waitsUntil, isMissing(offset, of: partition, in: name) else {
             return false
         }
         return !context.holdsCompleteRuns(of: Cursor([partition: Cursor.completeOffset]))

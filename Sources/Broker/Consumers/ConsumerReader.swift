@@ -108,11 +108,19 @@ package struct ConsumerReader {
     /// Reading of the topic pauses until you call ``unpark(_:)`` or ``unparkAll()``.
     package mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
-        cursors[topic]?.rewind(delivery.partition, before: delivery.offset)
-        if case .backlog(topic)? = running?.purpose { running = nil }
-        backlogs[topic, default: Backlog(after: 0)].after = 0
+        markUnread(from: delivery)
+        if backlogs[topic] == nil { backlogs[topic] = Backlog(after: 0) }
         turns.remove(topic)
         parked.append(topic)
+    }
+
+    /// Moves the cursor back to just before `delivery`, without starting a backlog. That is enough for a message that
+    /// has yet to arrive.
+    mutating func markUnread(from delivery: PendingDelivery) {
+        let topic = delivery.topic
+        cursors[topic]?.rewind(delivery.partition, before: delivery.offset)
+        if case .backlog(topic)? = running?.purpose { running = nil }
+        backlogs[topic]?.after = 0
     }
 
     mutating func unpark(_ topic: TopicName) {

@@ -1,0 +1,79 @@
+import Broker
+import Model
+import Testing
+
+/// The two nodes exchange peer messages, but no records.
+@Suite("A node that lacks the records of its peer")
+struct LaggingConsumerTests {
+    private let node = Bench()
+    private let peer = Bench(ledger: TestLedger(home: TestLedger.origin(2)))
+
+    init() {
+        for (bench, other) in [(node, peer), (peer, node)] {
+            bench.ledger.memberCount = 2
+            bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
+            bench.run { $0.peersChanged(LivingPeers(runs: [other.ledger.home]), at: bench.now, into: &$1) }
+        }
+        peer.create("a")
+    }
+
+    private func exchangeMessages() {
+        for _ in 0..<20 {
+            _ = node.announced()
+            for (sender, receiver) in [(node, peer), (peer, node)] {
+                sender.deliver()
+                sender.wait(.milliseconds(10))
+                sender.runUntilIdle()
+                sender.run { $0.replicated(through: sender.ledger.sequence, into: &$1) }
+                let messages: [PeerMessage] = sender.peerMessages.map { $0.peerMessage }
+                sender.peerMessages = []
+                for message in messages { receiver.run { $0.route(message, at: receiver.now, into: &$1) } }
+            }
+        }
+    }
+
+    private func open(_ name: String, on bench: Bench, expiry: Int = 600, will: LastWill? = nil) -> ConnectionID {
+        let client = bench.open(0)
+        var options = ConsumerOptions(name: name, resumes: true, expiry: .seconds(expiry), window: 10)
+        options.will = will
+        bench.send(.consumer(.open(options)), from: client)
+        exchangeMessages()
+        return client
+    }
+
+    private func subscribe(_ client: ConnectionID, on bench: Bench, group: String? = nil) {
+        let id = ConsumerSubscription.ID(filter("a"), group: group)
+        bench.send(.consumer(.subscribe([.init(id, guarantee: .atLeastOnce)])), from: client)
+        exchangeMessages()
+    }
+
+    private func receive(_ payloads: [String], on bench: Bench) {
+        for payload in payloads { bench.ledger.publishRemotely(topic("a"), payload, from: 3) }
+        exchangeMessages()
+    }
+
+    private func deliveredPayloads(_ client: ConnectionID) -> [String] {
+        let deliveries: [String] = node.lines(client).filter { $0.hasPrefix("#") }
+        return deliveries.map { String($0.split(separator: " ")[1]) }
+    }
+
+    @Test("delivers a consumer's messages that arrive after it has stopped waiting", arguments: [false, true])
+    func lateMessages(hasFirstMessage: Bool) {
+        let first = open("c", on: peer)
+        subscribe(first, on: peer)
+        receive(["7", "8", "9"], on: peer)
+        peer.close(first)
+        func receiveFirstMessage() {
+            node.create("a")
+            receive(["7"], on: node)
+        }
+        if hasFirstMessage { receiveFirstMessage() }
+        let second = open("c", on: node)
+        node.wait(.seconds(61))
+        exchangeMessages()
+        if !hasFirstMessage { receiveFirstMessage() }
+        receive(["8", "9"], on: node)
+        let payloads: [String] = deliveredPayloads(second)
+        #expect(payloads == ["7", "8", "9"])
+    }
+}
