@@ -76,4 +76,39 @@ struct LaggingConsumerTests {
         let payloads: [String] = deliveredPayloads(second)
         #expect(payloads == ["7", "8", "9"])
     }
+
+    @Test("ends a group only if the peer knows no member either", arguments: [false, true])
+    func unknownMember(isStored: Bool) {
+        node.create("a")
+        let temporary = open("temporary", on: node, expiry: 0)
+        subscribe(temporary, on: node, group: "g")
+        let other = open("other", on: peer, expiry: isStored ? 600 : 0)
+        subscribe(other, on: peer, group: "g")
+        peer.close(other)
+        node.close(temporary)
+        exchangeMessages()
+        receive(["7"], on: node)
+        let member = open("other", on: node)
+        subscribe(member, on: node, group: "g")
+        receive(["8"], on: node)
+        let payloads: [String] = deliveredPayloads(member)
+        let expected: [String] = isStored ? ["7", "8"] : ["8"]
+        #expect(payloads == expected)
+    }
+
+    @Test("publishes a delayed will only if the client has not resumed on the peer", arguments: [false, true])
+    func delayedWill(resumes: Bool) {
+        node.create("a")
+        let will = LastWill(Command.Publish(topic: topic("a"), payload: [48]), delay: .seconds(10))
+        node.close(open("c", on: node, will: will))
+        let client = peer.open(0)
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(600), window: 10)
+        peer.send(.consumer(.open(options)), from: client)
+        if !resumes { peer.close(client) }
+        exchangeMessages()
+        node.wait(.seconds(11))
+        exchangeMessages()
+        let isPublished: Bool = node.ledger.records.contains { $0.record.message?.topic.text == "a" }
+        #expect(isPublished != resumes)
+    }
 }

@@ -2,7 +2,7 @@ import Model
 
 /// One attempt to collect a consumer's newest record from all reachable nodes. Such an attempt is called a *claim*.
 ///
-/// A node makes a claim before it opens a consumer, and before it cleans up after a failed node. The claim needs
+/// A node makes a claim before it opens a consumer, and before a cleanup that it cannot decide alone. The claim needs
 /// answers from a majority of the nodes, unless it opens a consumer that neither loads nor saves a position. Normally,
 /// every acknowledged write is also stored on a majority. Any two majorities overlap, so at least one answer contains
 /// the latest acknowledged write.

@@ -42,6 +42,8 @@ package struct ConsumerDirectory {
     /// The former expiry of each stored consumer whose holder has resumed it with an expiry of 0.
     private var formerExpiries: [ConsumerKey: Duration] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
+    /// The versions of this node's records with a pending will that another node has fetched to open the consumer.
+    private var handedOver: [ConsumerKey: ConsumerRecord.Version] = [:]
     private var claimClock = ClaimClock()
     /// Other nodes' inquiries about consumers. An inquiry waits here while the table `$consumers` is loading, or while
     /// a connection on this node is using the consumer.
@@ -145,7 +147,10 @@ package struct ConsumerDirectory {
     }
 
     /// Forgets the records of all consumers, because an admin has deleted `$consumers`.
-    mutating func tableDeleted() { table = ConsumerTable(settings: settings, ledger: ledger) }
+    mutating func tableDeleted() {
+        table = ConsumerTable(settings: settings, ledger: ledger)
+        handedOver = [:]
+    }
 
     // MARK: Rights
 
@@ -334,8 +339,9 @@ package struct ConsumerDirectory {
         }
         // The asking node may believe that the consumer is abandoned, and want to clean it up. But a node that has just
         // started does not know all live nodes yet, so it can be wrong. Refuse the cleanup if the consumer is open on
-        // this node, or if the consumer's record was written by a process that is still running.
-        let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
+        // this node, or if the consumer's record was written by a third process that is still running.
+        let writer: Origin = table[key]?.version.writer ?? inquiry.origin
+        let isCaredFor = holders[key] != nil || (writer != inquiry.origin && peers.runs.contains(writer))
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
         {
@@ -378,7 +384,13 @@ package struct ConsumerDirectory {
     /// this node is still using the consumer.
     private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
         guard loader.isFinished, holders[key] == nil else { return }
-        for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
+        for inquiry in inquiries.removeValue(forKey: key) ?? [] {
+            let isCleanup = inquiry.opensAt == nil
+            if !isCleanup, let record = table[key], record.will != nil, record.version.writer == ledger.origin {
+                handedOver[key] = record.version
+            }
+            answer(inquiry, about: key, isTaken: isCleanup && isInUse(key), &turn)
+        }
         guard var claim = claims[key], !claim.awaitsAnswers(at: turn.now.monotonic) else { return }
         claim.add(table[key], from: ledger.origin)
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
@@ -401,7 +413,7 @@ package struct ConsumerDirectory {
                 turn.send(.saved(request.address.id, error), to: request.address)
             }
         } else if let record = table[key], record.version == claim.newest?.version {
-            cleanUp(record, &turn)
+            cleanUp(record, afterClaim: true, &turn)
         }
     }
 
@@ -474,6 +486,7 @@ package struct ConsumerDirectory {
 
     private mutating func review(_ key: ConsumerKey, _ turn: inout Turn) {
         let now = turn.now.wall
+        if let version = handedOver[key], version != table[key]?.version { handedOver[key] = nil }
         if let time = table.clearingTime(of: key, grace: Self.endedGrace) {
             guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
             if !table.clear(key) { reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
@@ -486,8 +499,11 @@ package struct ConsumerDirectory {
         guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
         if hasFencedWill(record) { return reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
-        if writer == ledger.origin { return cleanUp(record, &turn) }
-        guard reviews.allowsTakeover(of: key, runningClaims: claims.count, &turn) else { return }
+        // This node may be behind. Only its peers can tell whether a group has gained a stored member, or whether the
+        // client of a will has returned on another node.
+        let isTakeover = writer != ledger.origin
+        guard isTakeover || key.isGroup || handedOver[key] != nil else { return cleanUp(record, &turn) }
+        guard reviews.allowsClaim(of: key, isTakeover: isTakeover, runningClaims: claims.count, &turn) else { return }
         startClaim(key, for: nil, &turn)
     }
 
@@ -507,7 +523,9 @@ package struct ConsumerDirectory {
 
     /// Handles the deadlines of a consumer whose client is disconnected. If the consumer's last will is due, publishes
     /// the will. If the consumer has expired, ends the consumer. Then stores the updated record.
-    private mutating func cleanUp(_ record: ConsumerRecord, _ turn: inout Turn) {
+    ///
+    /// - Parameter afterClaim: whether a majority has agreed to the cleanup. Only then does an unused group end.
+    private mutating func cleanUp(_ record: ConsumerRecord, afterClaim: Bool = false, _ turn: inout Turn) {
         var record = record
         if record.version.writer == ledger.origin {
             record.version.revision += 1
@@ -521,7 +539,9 @@ package struct ConsumerDirectory {
             } else {
                 try applyDeadlines(to: &record, at: turn.now.wall)
             }
-            if record.key.isGroup, !isInUse(record.key) { record.end(at: turn.now.wall) }
+            if record.key.isGroup, !isInUse(record.key), afterClaim || ledger.memberCount == 1 {
+                record.end(at: turn.now.wall)
+            }
             _ = try table.write(record).get()
         } catch {
             reviews.schedule(record.key, after: settings.groups.retryDelay, &turn)

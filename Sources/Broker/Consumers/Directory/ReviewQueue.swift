@@ -43,10 +43,13 @@ package struct ReviewQueue {
     /// are alive.
     mutating func postponeTakeovers(until time: MonotonicTime) { takeoversAt = max(takeoversAt, time) }
 
-    /// Whether this node may now clean up a consumer that was left behind when a node stopped or restarted. If it is
-    /// too early, this method arranges for the consumer to be checked again later.
-    mutating func allowsTakeover(of key: ConsumerKey, runningClaims: Int, _ turn: inout Turn) -> Bool {
-        let delay = runningClaims < Self.claimLimit ? takeoversAt - turn.now.monotonic : .seconds(1)
+    /// Whether this node may now start a claim to clean up a consumer. If it is too early, this method arranges for the
+    /// consumer to be checked again later.
+    ///
+    /// - Parameter isTakeover: whether the consumer was left behind when a node stopped or restarted.
+    mutating func allowsClaim(of key: ConsumerKey, isTakeover: Bool, runningClaims: Int, _ turn: inout Turn) -> Bool {
+        let wait: Duration = isTakeover ? takeoversAt - turn.now.monotonic : .zero
+        let delay: Duration = runningClaims < Self.claimLimit ? wait : .seconds(1)
         if delay > .zero { schedule(key, after: delay, &turn) }
         return delay <= .zero
     }
