@@ -107,8 +107,9 @@ final class TestLedger: Ledger {
     func publishRemotely(
         _ topic: TopicName, _ payload: String, from number: UInt64 = 2, lost: UInt64 = 0, isSilent: Bool = false
     ) {
+        let generation = registry.topic(topic)?.generation ?? 1
         append(
-            topic, registry.topic(topic)!.generation, Self.origin(number), payload: Array(payload.utf8), lost: lost,
+            topic, generation, Self.origin(number), payload: Array(payload.utf8), lost: lost,
             isSilent: isSilent)
     }
 
@@ -175,8 +176,17 @@ final class TestLedger: Ledger {
             name, generation: registry.topic(name)?.generation ?? 1, kind: kind, durability: durability, owner: "alice",
             groups: [], settings: TopicSettings())
         let transition = registry.merge(change, stamp: Stamp(time: HybridTime(milliseconds: 1), origin: peer))
-        append(peer, .topic(change), transition: transition)
+        append(peer, .topic(change), transition: transition.map(withHeads))
     }
+
+    /// Adds the offsets of the messages that arrived before their topic was created.
+    private func withHeads(_ transition: TopicTransition) -> TopicTransition {
+        guard transition.before == nil else { return transition }
+        return TopicTransition(
+            name: transition.name, before: nil, after: transition.after, heads: head(transition.name))
+    }
+
+    func deletedGeneration(of name: TopicName) -> UInt32 { registry.ended(name) }
 
     func registryPosition(of origin: Origin) -> UInt64 { registryPositions[origin] ?? 0 }
 

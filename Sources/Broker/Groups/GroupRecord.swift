@@ -142,6 +142,12 @@ package struct GroupRecord: Equatable {
         settled.keepLongest(Self.rangeLimit)
     }
 
+    /// Whether the group's topic is known to be deleted. False if the topic's definition has not arrived yet.
+    func isOfDeletedTopic(_ topics: Topics, _ ledger: any Ledger) -> Bool {
+        if let current = topics[key.topic]?.definition.generation { return generation < current }
+        return generation <= ledger.deletedGeneration(of: key.topic)
+    }
+
     /// Whether the group has made no progress yet: it has neither acknowledged a message nor given up on one.
     var isUnused: Bool { settled.isEmpty && !done.offsets.contains { $0.value > start[$0.key] } }
 

@@ -41,6 +41,9 @@ package struct GroupRecords {
     /// All groups, sorted.
     var keys: [GroupKey] { known.keys.sortedByTopic() }
 
+    /// The groups of one topic, sorted.
+    func keys(of topic: TopicName) -> [GroupKey] { known.keys(of: topic).sortedByTopic() }
+
     package subscript(key: GroupKey) -> GroupRecord? { known[key]?.record }
 
     /// Looks up a group; nil if it is unknown or belongs to another generation of the topic.
@@ -109,18 +112,24 @@ package struct GroupRecords {
 
     mutating func remove(_ key: GroupKey) { known[key] = nil }
 
-    /// Removes the groups of a deleted topic.
-    mutating func removeAll(of topic: TopicName) {
-        for key in known.keys(of: topic) { known[key] = nil }
+    /// Removes the groups of a deleted topic. Keeps those of later generations, whose records have arrived early.
+    mutating func removeAll(of topic: TopicName, through generation: UInt32) {
+        for key in known.keys(of: topic) where known[key]!.record.generation <= generation { known[key] = nil }
     }
 
-    /// Removes and returns the expired groups, at most once a second.
+    /// Removes and returns the expired groups, at most once a second. This includes groups whose topic was deleted
+    /// before its definition reached this node.
     ///
     /// - Parameter members: the members of all groups. A group with members does not expire.
-    package mutating func removeExpired(_ members: GroupMembers, _ topics: Topics, at now: Now) -> [GroupKey] {
+    package mutating func removeExpired(_ members: GroupMembers, _ topics: Topics, _ ledger: any Ledger, at now: Now)
+        -> [GroupKey]
+    {
         guard nextSearchAt <= now.monotonic else { return [] }
         nextSearchAt = now.monotonic + .seconds(1)
-        let expired = known.keys.filter { isExpired($0, hasMembers: members[$0] != nil, at: now.wall, topics) }
+        let expired = known.keys.filter { key in
+            known[key]!.record.isOfDeletedTopic(topics, ledger)
+                || isExpired(key, hasMembers: members[key] != nil, at: now.wall, topics)
+        }
         for key in expired { known[key] = nil }
         return expired
     }
@@ -132,10 +141,12 @@ package struct GroupRecords {
     }
 
     /// How long a group is kept after its record was last written. A group that has never acknowledged or abandoned a
-    /// message gets the shorter `unusedLifetime`, unless the topic's owner created it.
+    /// message gets the shorter `unusedLifetime`, unless the topic's owner created it or is not known yet.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
-        let owner = topics[record.key.topic]?.definition.owner
-        return record.isUnused && record.user != owner ? settings.groups.unusedLifetime : settings.groups.lifetime
+        guard let topic = topics[record.key.topic]?.definition, topic.generation == record.generation else {
+            return settings.groups.lifetime
+        }
+        return record.isUnused && record.user != topic.owner ? settings.groups.unusedLifetime : settings.groups.lifetime
     }
 
     // MARK: Renewals
@@ -191,18 +202,26 @@ package struct GroupRecords {
     }
 }
 
-/// Reads `$groups` from its beginning at startup.
+/// Reads `$groups` from its beginning: at startup, or when its definition arrives after some of its records.
 struct GroupRecordReader {
     private let settings: ShardSettings
-    /// Whether all records that existed at startup have been read.
+    /// Whether all records that existed at the start have been read.
     private(set) var isFinished = false
     private var read: ReadID?
     private var cursor = Cursor()
     private var after: UInt64 = 0
+    private let through: UInt64
 
-    init(settings: ShardSettings) { self.settings = settings }
+    /// - Parameter through: the local sequence number that the reader must reach.
+    init(settings: ShardSettings, through: UInt64 = 0) {
+        self.settings = settings
+        self.through = through
+    }
 
-    /// Whether the most recent read failed. If so, the caller must resume the reader.
+    /// After the last page: whether some of the wanted records were not in the log yet.
+    var isWaitingForLog: Bool { after < through }
+
+    /// Whether the most recent read failed or ended early. If so, the caller must resume the reader.
     var isStopped: Bool { !isFinished && read == nil }
 
     /// Requests the next page, unless a read is running.
@@ -219,8 +238,12 @@ struct GroupRecordReader {
                     messageLimit: settings.reads.pageMessages, byteLimit: settings.reads.pageBytes)))
     }
 
-    /// Notes that the requested page has arrived, or that the read has failed.
-    mutating func endRead() { read = nil }
+    /// Notes that the requested page has arrived, or that the read has failed. Returns false for an outdated read.
+    mutating func endRead(_ id: ReadID) -> Bool {
+        guard read == id else { return false }
+        read = nil
+        return true
+    }
 
     mutating func advance(past page: TopicPage) { (cursor, after) = (page.cursor, max(after, page.reached)) }
 

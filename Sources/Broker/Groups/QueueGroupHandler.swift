@@ -116,6 +116,7 @@ final class QueueGroupHandler {
         // Other groups may have been created since the subscription was checked.
         if let refusal = limitRefusal(of: key, in: topic, sessionIndex) { return refusal }
         let generation = context.topics[topic].definition.generation
+        if groups.isSuperseded(key, generation: generation) { return .topicUnknown(key.topic) }
         let user = context.sessions[sessionIndex].principal.user
         let record = groups.recordToJoin(
             key, generation: generation, user: user,
@@ -157,21 +158,24 @@ final class QueueGroupHandler {
     }
 
     /// Starts loading the saved progress of all groups from `$groups`.
-    func loadProgress(_ turn: inout Turn) { groups.loadProgress(&context.topics, &turn) }
+    func loadProgress(_ turn: inout Turn) { groups.loadProgress(context.ledger, &context.topics, &turn) }
 
     /// Handles a group member that joined, left or changed, on any node.
     func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         groups.memberChanged(event, &context.topics, &turn)
     }
 
-    /// Called when a topic is created. Starts the topic's queue groups, except those that use acknowledgements.
-    func topicCreated(_ topic: TopicName) { groups.topicCreated(topic, context.topics) }
+    /// Called when a topic is created. Starts the topic's queue groups.
+    func topicCreated(_ topic: TopicName, _ turn: inout Turn) { groups.topicCreated(topic, &context.topics, &turn) }
 
     /// Removes the groups of a deleted topic.
     func topicEnded(_ topic: TopicName, _ turn: inout Turn) { groups.topicEnded(topic, &context.topics, &turn) }
 
-    /// Enqueues a message for the groups of its topic.
+    /// Enqueues a message for the groups of its topic, or merges a record from `$groups`.
     func offer(_ item: Sequenced, _ message: Message, _ turn: inout Turn) {
+        if message.topic == GroupRecord.topic {
+            return groups.merge(item, message, context.ledger, &context.topics, &turn)
+        }
         groups.offer(item, message, &context.topics, &turn)
     }
 
@@ -204,14 +208,14 @@ final class QueueGroupHandler {
     /// Dispatches messages again after ``pause(_:)``.
     func resume(_ turn: inout Turn) { groups.resume(&turn) }
 
-    /// Handles a page that was read from `$groups` during startup.
-    func recordsRead(_ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
-        groups.recordsPage(result, &context.topics, &turn)
+    /// Handles a page that was read from `$groups`.
+    func recordsRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, _ turn: inout Turn) {
+        groups.recordsPage(id, result, context.ledger, &context.topics, &turn)
     }
 
     /// Looks up the stored state of a group that uses acknowledgements.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { groups.group(key, generation: generation) }
 
     /// Removes expired groups to make room for others, at most once a second.
-    func forgetUnused(_ turn: inout Turn) { groups.forgetUnused(&context.topics, &turn) }
+    func forgetUnused(_ turn: inout Turn) { groups.forgetUnused(context.ledger, &context.topics, &turn) }
 }

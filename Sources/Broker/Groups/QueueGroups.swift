@@ -73,9 +73,9 @@ package struct QueueGroups {
     }
 
     /// Starts loading the saved progress of all groups from `$groups`.
-    package mutating func loadProgress(_ topics: inout Topics, _ turn: inout Turn) {
+    package mutating func loadProgress(_ ledger: any Ledger, _ topics: inout Topics, _ turn: inout Turn) {
         rounds.schedule(at: shares.scheduleFirstAssignment(at: turn.now.monotonic), &turn)
-        if topics.index(of: GroupRecord.topic) == nil { return recordsAreRead(&topics, &turn) }
+        if topics.index(of: GroupRecord.topic) == nil { return recordsAreRead(ledger, &topics, &turn) }
         reader.readNext(topics, &turn)
     }
 
@@ -133,9 +133,17 @@ package struct QueueGroups {
         keysOfTopics[key.topic].append(key)
     }
 
-    /// Starts the queue groups of a new topic, except for groups that use acknowledgements. A new topic can already
-    /// have groups, because this loop may learn about a group member before it learns about the topic.
-    package mutating func topicCreated(_ topic: TopicName, _ topics: Topics) {
+    /// Starts the queue groups of a new topic. A new topic can already have groups, because their members and records
+    /// can come from another node than the topic's definition.
+    package mutating func topicCreated(_ topic: TopicName, _ topics: inout Topics, _ turn: inout Turn) {
+        if topic == GroupRecord.topic, topics[topic]?.heads.isEmpty == false {
+            // Records that arrived before the definition of `$groups` itself are only in the log.
+            reader = GroupRecordReader(settings: settings, through: topics.deliveredThrough)
+            reader.readNext(topics, &turn)
+        }
+        if reader.isFinished {
+            for key in records.keys(of: topic) { start(key, &topics, &turn) }
+        }
         for key in members.keys(of: topic) where !key.acknowledges && dispatchers[key] == nil {
             startWithoutRecord(key, topics)
         }
@@ -144,7 +152,7 @@ package struct QueueGroups {
     /// Removes the groups of a deleted topic.
     package mutating func topicEnded(_ topic: TopicName, _ topics: inout Topics, _ turn: inout Turn) {
         for key in keysOfTopics[topic] ?? ArrivalList() { drop(key, &topics, &turn) }
-        records.removeAll(of: topic)
+        records.removeAll(of: topic, through: topics[topic]?.definition.generation ?? .max)
     }
 
     private mutating func drop(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
@@ -162,7 +170,6 @@ package struct QueueGroups {
     /// Enqueues a message for the groups of its topic. A group that is full or has no members stops following the live
     /// stream, and reads the message from the log later.
     package mutating func offer(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
-        if message.topic == GroupRecord.topic { return merge(item, message, &topics, &turn) }
         guard let keys = keysOfTopics[message.topic] else { return }
         turn.countUpdates(keys.count)
         for key in keys where dispatchers[existing: key].position.isCaughtUp {
@@ -686,38 +693,41 @@ package struct QueueGroups {
 
     /// Handles one page of the topic `$groups`, which stores the state of the queue groups. The node reads this topic
     /// page by page at startup. Records that are published meanwhile are applied as soon as they arrive.
-    package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
-    {
-        reader.endRead()
-        guard !reader.isFinished else { return }
+    package mutating func recordsPage(
+        _ id: ReadID, _ result: Result<TopicPage, Refusal>, _ ledger: any Ledger, _ topics: inout Topics,
+        _ turn: inout Turn
+    ) {
+        guard reader.endRead(id), !reader.isFinished else { return }
         guard case .success(let page) = result else {
-            guard topics.index(of: GroupRecord.topic) != nil else { return recordsAreRead(&topics, &turn) }
+            guard topics.index(of: GroupRecord.topic) != nil else { return recordsAreRead(ledger, &topics, &turn) }
             return rounds.scheduleRetry(&turn)
         }
         for item in page.messages {
-            if let message = item.record.message { merge(item, message, &topics, &turn) }
+            if let message = item.record.message { merge(item, message, ledger, &topics, &turn) }
         }
         reader.advance(past: page)
         if page.more { return reader.readNext(topics, &turn) }
-        recordsAreRead(&topics, &turn)
+        if reader.isWaitingForLog { return rounds.scheduleRetry(&turn) }
+        recordsAreRead(ledger, &topics, &turn)
     }
 
-    private mutating func recordsAreRead(_ topics: inout Topics, _ turn: inout Turn) {
+    private mutating func recordsAreRead(_ ledger: any Ledger, _ topics: inout Topics, _ turn: inout Turn) {
         reader.markAtEnd()
-        forgetUnused(&topics, &turn)
+        forgetUnused(ledger, &topics, &turn)
         for key in records.keys { start(key, &topics, &turn) }
     }
 
     /// Merges a record from `$groups` into the state of its group.
-    private mutating func merge(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
+    mutating func merge(
+        _ item: Sequenced, _ message: Message, _ ledger: any Ledger, _ topics: inout Topics, _ turn: inout Turn
+    ) {
         // New records push old records out of `$groups`. This node counts the new records so that it can rewrite the
         // old ones before they are dropped. Records for deleted topics take up room too, so count them as well.
         if records.countArrival() { rounds.schedule(at: turn.now.monotonic, &turn) }
         guard let record = GroupRecord(message.payload) else { return }
         let key = record.key
-        // A topic's definition always arrives before the records of its groups. If the topic is missing, it was
-        // deleted.
-        guard topics[key.topic]?.definition.generation == record.generation else { return }
+        // If the topic's definition has not arrived yet, keep the record. `topicCreated` then starts the group.
+        guard !record.isOfDeletedTopic(topics, ledger) else { return }
         let hasMembers = members[key] != nil
         switch records.merge(record, from: item, hasMembers: hasMembers, topics, at: turn.now.monotonic) {
         case .none: break
@@ -830,6 +840,9 @@ package struct QueueGroups {
     /// Looks up the stored state of a group that uses acknowledgements.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { records.group(key, generation: generation) }
 
+    /// Whether the group's record shows that another node has deleted this generation of the topic.
+    func isSuperseded(_ key: GroupKey, generation: UInt32) -> Bool { (records[key]?.generation ?? 0) > generation }
+
     /// Returns a refusal if creating this group would exceed a limit on the number of groups. An existing group is
     /// never refused.
     ///
@@ -842,7 +855,7 @@ package struct QueueGroups {
     }
 
     /// Removes expired groups to make room for others, at most once a second.
-    package mutating func forgetUnused(_ topics: inout Topics, _ turn: inout Turn) {
-        for key in records.removeExpired(members, topics, at: turn.now) { drop(key, &topics, &turn) }
+    package mutating func forgetUnused(_ ledger: any Ledger, _ topics: inout Topics, _ turn: inout Turn) {
+        for key in records.removeExpired(members, topics, ledger, at: turn.now) { drop(key, &topics, &turn) }
     }
 }

@@ -22,7 +22,7 @@ extension Shard {
         case .group(let key): groups.pageRead(id, key, result, &turn)
         case .consumer(let consumer): consumerSender.page(id, result, for: consumer, &turn)
         case .consumerRecords: consumerHandler.recordsRead(result, &turn)
-        case .groupRecords: groups.recordsRead(result, &turn)
+        case .groupRecords: groups.recordsRead(id, result, &turn)
         case .retained(let connection, let lookup): retained.retainedRead(result, lookup, connection, &turn)
         case .bookmark(let lookup): numbering.bookmarkRead(result, for: lookup, &turn)
         case .removal(let name): publisher.removalRead(id, result, of: name, &turn)

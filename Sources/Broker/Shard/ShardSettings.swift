@@ -212,7 +212,7 @@ package struct ShardSettings: Sendable {
         /// Limits the number of queue groups with acknowledgements in the cluster; default 1,000. An ordinary user can
         /// create up to half that number. Once the cluster is at the limit, only two kinds of user can create more:
         /// admins, and users who have created few groups so far.
-        package let limit = 1_000
+        package var limit = 1_000
         /// The maximum number of queue groups per topic; default 100. Only groups whose members acknowledge messages
         /// count. A user without the right to manage the topic can create at most half that number.
         package var perTopic = 100

@@ -38,7 +38,7 @@ final class TopicUpdater {
     /// message on.
     private func create(_ definition: TopicDefinition, heads: Cursor, _ turn: inout Turn) {
         let topic = context.topics.insert(definition, heads: heads)
-        groups.topicCreated(definition.name)
+        groups.topicCreated(definition.name, &turn)
         consumerHandler.updateConsumers(of: topic, isNew: true, &turn)
         updateDeadLetterReaders(of: definition.name, &turn)
         joinFollowersOfWildcards(topic, isNew: true, &turn)

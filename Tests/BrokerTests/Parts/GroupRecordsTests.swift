@@ -63,10 +63,10 @@ struct GroupRecordsTests {
         var records = GroupRecords(settings: ShardSettings(), origin: TestLedger.origin(1))
         _ = merge(&records, user: user, start: 1, at: .seconds(5))
         let end = Duration.seconds(5) + lifetime
-        let isExpiredEarly = !records.removeExpired(members, topics, at: now(end)).isEmpty
+        let isExpiredEarly = !records.removeExpired(members, topics, TestLedger(), at: now(end)).isEmpty
         #expect(!isExpiredEarly)
         #expect(!records.isExpired(key, hasMembers: true, at: now(end + .seconds(1)).wall, topics))
-        let expired = records.removeExpired(members, topics, at: now(end + .seconds(1)))
+        let expired = records.removeExpired(members, topics, TestLedger(), at: now(end + .seconds(1)))
         #expect(expired == [key] && records.count == 0)
     }
 

@@ -55,6 +55,8 @@ final class LoopLedger: Ledger {
 
     func definition(of name: TopicName) -> TopicDefinition? { ledger.sequencer.registry.topic(name) }
 
+    func deletedGeneration(of name: TopicName) -> UInt32 { ledger.sequencer.registry.ended(name) }
+
     var lastSequence: UInt64 { ledger.sequencer.sequence }
 
     var lastTopicChange: UInt64 { ledger.lastTopicChange }
