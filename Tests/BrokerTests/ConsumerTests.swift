@@ -254,6 +254,32 @@ struct ConsumerTests {
         #expect(afterwards == 1)
     }
 
+    @Test("holds back its will for a limited time on a node that lacks the will's topic", arguments: [30, 120])
+    func willBeforeTopic(seconds: Int) throws {
+        var options = ConsumerOptions(name: "c", resumes: true, expiry: .zero, window: 1)
+        options.will = LastWill(Command.Publish(topic: topic("a"), payload: [48]), delay: .zero)
+        bench.send(.consumer(.open(options)), from: bench.open(0))
+        replicate()
+        let row = try #require(bench.ledger.records.last?.record.message)
+        // The surviving node has received only the consumer's record.
+        let ledger = TestLedger()
+        ledger.createEarlier(row.topic, durability: .disk, kind: .table)
+        let draft = Draft(
+            topic: row.topic, event: "", key: row.key, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: row.payload, isAwaited: false,
+            row: RowDraft(readers: .kept, rights: [.create, .update], writer: nil))
+        _ = ledger.publish([draft])
+        ledger.home = TestLedger.origin(3)
+        let survivor = Bench(ledger: ledger)
+        survivor.run { $0.startQueueGroups(at: survivor.now, into: &$1) }
+        survivor.runUntilIdle()
+        for _ in 0..<seconds { survivor.wait(.seconds(1)) }
+        survivor.create("a")
+        for _ in 0..<3 { survivor.wait(.seconds(1)) }
+        let isPublished = !ledger.head(topic("a")).isEmpty
+        #expect(isPublished == (seconds == 30))
+    }
+
     @Test("waits between two saves of a large record")
     func pacedSaves() {
         let client = open(0)

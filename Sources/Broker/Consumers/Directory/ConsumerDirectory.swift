@@ -498,7 +498,10 @@ package struct ConsumerDirectory {
         // restarted since then, the live node with the lowest id takes over.
         guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
-        if hasFencedWill(record) { return reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
+        // A held record must be released first, because that starts the limited wait for the will's topic.
+        if hasFencedWill(record) || (record.status == .released && awaitsTopicOfWill(record, at: now)) {
+            return reviews.schedule(key, after: settings.groups.retryDelay, &turn)
+        }
         // This node may be behind. Only its peers can tell whether a group has gained a stored member, or whether the
         // client of a will has returned on another node.
         let isTakeover = writer != ledger.origin
@@ -512,6 +515,15 @@ package struct ConsumerDirectory {
         guard record.status != .ended else { return nil }
         if record.key.isGroup { return isInUse(record.key) ? nil : now }
         return record.status == .held ? now : record.since + min(record.expiry, record.will?.delay ?? record.expiry)
+    }
+
+    /// Whether the record has a will that must wait for the definition of its topic. The definition may be lost, so the
+    /// wait ends ``ConsumerLimits/replicationWait`` after the will is due.
+    private func awaitsTopicOfWill(_ record: ConsumerRecord, at now: WallTime) -> Bool {
+        guard record.will?.isAhead(of: ledger) == true, let due = nextDeadline(of: record, at: now) else {
+            return false
+        }
+        return now < due + ConsumerLimits.replicationWait
     }
 
     /// Whether the record has a will that must wait until the node's fence lifts. See ``Ledger/fenceReason``.
@@ -533,7 +545,7 @@ package struct ConsumerDirectory {
             record.version = ConsumerRecord.Version(term: record.version.term + 1, writer: ledger.origin)
         }
         do throws(Refusal) {
-            if hasFencedWill(record) {
+            if hasFencedWill(record) || awaitsTopicOfWill(record, at: turn.now.wall) {
                 // Store the consumer's last progress now. A later review publishes the will.
                 record.release(at: turn.now.wall)
             } else {

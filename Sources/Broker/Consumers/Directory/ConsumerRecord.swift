@@ -138,6 +138,11 @@ package struct StoredWill: Sendable {
         return draft.memorySize + names + Self.idBytes
     }
 
+    /// Whether the definition of the will's topic has not reached this node yet.
+    func isAhead(of ledger: any Ledger) -> Bool {
+        generation > (ledger.definition(of: draft.topic)?.generation ?? ledger.deletedGeneration(of: draft.topic))
+    }
+
     /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.
     func publish(to ledger: any Ledger) throws(Refusal) {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
