@@ -29,6 +29,9 @@ package struct Sequencer: Sendable {
     /// For each topic, identifies the last settings change that `restateSettings` has copied from another node. This
     /// node uses the entry to avoid copying the same change twice.
     private var restated: [TopicName: Stamp] = [:]
+    /// The existing topics for which this process has written a registry record, although another process is their
+    /// creator.
+    private var sharedTopics: Set<TopicName> = []
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
@@ -389,7 +392,10 @@ package struct Sequencer: Sendable {
             deletedNames?.charge(for: transition, in: registry, at: wall)
         }
         append(.topic(change), slot: .system, durability: .disk, time: time, transition: transition, into: &batch)
-        if let topic = registry.topic(change.name) { return .success(topic) }
+        if let topic = registry.topic(change.name) {
+            if topic.creator != origin { sharedTopics.insert(topic.name) }
+            return .success(topic)
+        }
         return transition?.before.map { .success($0) } ?? .failure(.topicUnknown)
     }
 
@@ -582,11 +588,15 @@ package struct Sequencer: Sendable {
         case .topic(let change):
             topicWriters.advance(record.origin, to: record.position, at: record.time)
             let transition = registry.merge(change, stamp: stamp).map { withHeads($0) }
-            if let transition {
-                forgetEnded(transition)
-                deletedNames?.charge(for: transition, in: registry, at: min(record.time.wall, wall))
-            }
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
+            if case .destroyed(let name, let generation) = change, registry.topic(name)?.generation != generation {
+                // If the creation has not arrived, there is no transition, but the topic can still have rows here.
+                forget(TopicGeneration(name: name, generation: generation))
+            }
+            if let transition {
+                deletedNames?.charge(for: transition, in: registry, at: min(record.time.wall, wall))
+                applyPeerTransition(transition, at: wall, into: &batch)
+            }
         case .member(let member):
             registry.merge(member, stamp: stamp)
             batch.append(Sequenced(sequence: sequence, record: record))
@@ -594,13 +604,54 @@ package struct Sequencer: Sendable {
             registry.merge(departure, stamp: stamp)
             batch.append(Sequenced(sequence: sequence, record: record))
         case .schedule(let change):
+            let wasOwn = registry.schedules[change.id].map { $0.schedule != nil && $0.stamp.origin == origin } ?? false
             registry.merge(change, stamp: stamp)
             batch.append(Sequenced(sequence: sequence, record: record))
+            if wasOwn, case .removed = change {
+                // Copy the removal, for the same reason as `restateDeletion`.
+                let time = clock.next(at: wall)
+                registry.merge(change, stamp: Stamp(time: time, origin: origin))
+                append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
+            }
         case .purge(let purge):
             let transition = registry.merge(purge).map { withHeads($0) }
-            if let transition { forgetEnded(transition) }
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
+            if let transition { applyPeerTransition(transition, at: wall, into: &batch) }
         }
+    }
+
+    /// Follows up on a peer's change to a topic. The peer's record must already be in `batch`.
+    private mutating func applyPeerTransition(
+        _ transition: TopicTransition, at wall: WallTime, into batch: inout [Sequenced]
+    ) {
+        guard let before = transition.before else { return }
+        let hasOwnRecords = before.creator == origin || ownOffsets[before] > 0 || sharedTopics.contains(before.name)
+        forgetEnded(transition)
+        if registry.ended(before.name) >= before.generation {
+            if hasOwnRecords { restateDeletion(of: before, at: wall, into: &batch) }
+        } else if before.creator == origin, transition.after?.creator != origin {
+            // A concurrent creation has won, but the losing one stays in this node's journal.
+            sharedTopics.insert(before.name)
+        }
+    }
+
+    /// Writes a copy of a peer's deletion of a topic, before this node's clients can reuse the freed room.
+    ///
+    /// Suppose that a client keeps filling tables on node A and deleting them on node B. If node C receives only A's
+    /// records, it runs out of memory. With the copies, A's records stay within A's limits on their own.
+    private mutating func restateDeletion(of topic: TopicDefinition, at wall: WallTime, into batch: inout [Sequenced]) {
+        // No node may find the name of a replaced topic unused, so copy the new topic first. A dead-letter topic is the
+        // exception: it must not arrive before the deletion of an earlier source (see `create`).
+        if let next = registry.topic(topic.name), topic.name.deadLetterSource == nil {
+            // The earliest creation wins, and that must remain the original, even if its node's clock is ahead.
+            guard next.created <= clock.last else { return }
+            _ = write(
+                .created(
+                    next.name, generation: next.generation, kind: next.kind, durability: next.durability,
+                    owner: next.owner, groups: next.groups, settings: next.settings),
+                at: wall, into: &batch)
+        }
+        _ = write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch)
     }
 
     /// Whether a peer's message is delivered on this node.
@@ -651,11 +702,15 @@ package struct Sequencer: Sendable {
     private mutating func forgetEnded(_ transition: TopicTransition) {
         ownOffsets.apply(transition)
         if let before = transition.before, before.generation != transition.after?.generation {
-            let topicGeneration = TopicGeneration(name: before.name, generation: before.generation)
-            heads[topicGeneration] = nil
-            rows.forget(topicGeneration)
+            forget(TopicGeneration(name: before.name, generation: before.generation))
             restated[before.name] = nil
+            sharedTopics.remove(before.name)
         }
+    }
+
+    private mutating func forget(_ topicGeneration: TopicGeneration) {
+        heads[topicGeneration] = nil
+        rows.forget(topicGeneration)
     }
 }
 
