@@ -8,6 +8,9 @@ struct RowHeads: Sendable {
     /// The readers who may have lost a private row to another user. The entries count toward `limit`. They last until
     /// the table is deleted or the node restarts.
     private var displaced: [TopicGeneration: [String: DisplacedReaders]] = [:]
+    /// How much less each row weighs than its largest version. This still counts toward `limit`, because a peer may
+    /// hold that version and lag behind the node that has replaced it. A restart clears the entries.
+    private var shrinkage: [TopicGeneration: [String: Int]] = [:]
     /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
     private(set) var count: Int
     /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
@@ -62,7 +65,8 @@ struct RowHeads: Sendable {
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
             let copy = RowVersion(revision: 0, readers: readers)
-            guard known != nil || hasRoom(for: copy, key: key, after: nil, draft) else { return .failure(noRoom) }
+            guard known?.rank.stamp == stamp || isEnd || hasRoom(for: copy, key: key, after: known, in: table, draft)
+            else { return .failure(noRoom) }
             return .success(Change(version: copy, event: event))
         }
         let version: RowVersion
@@ -73,7 +77,7 @@ struct RowHeads: Sendable {
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
         if wish.mustBePrivate, !isEnd, version.readers == nil { return .failure(.tableRequiresReaders) }
-        guard isEnd || hasRoom(for: version, key: key, after: known, draft) else { return .failure(noRoom) }
+        guard isEnd || hasRoom(for: version, key: key, after: known, in: table, draft) else { return .failure(noRoom) }
         if !isEnd, let known {
             switch wish.readers {
             case .changed: displaced[table]?[key]?.confirm(by: RowHead.writerHash(of: draft.publisher))
@@ -112,17 +116,20 @@ struct RowHeads: Sendable {
 
     private var noRoom: SequencerRefusal { isShortOfMemory ? .shortOfMemory : .rowLimit(limit) }
 
-    private func hasRoom(for version: RowVersion, key: String, after known: RowHead?, _ draft: Draft) -> Bool {
+    private func hasRoom(
+        for version: RowVersion, key: String, after known: RowHead?, in table: TopicGeneration, _ draft: Draft
+    ) -> Bool {
         // Exempt `$consumers`, the table of durable consumers, which has its own limit. Otherwise one user could use up
         // the row limit with other tables and prevent all consumers from storing their sessions.
         if draft.topic == .consumers { return true }
         let weight = RowSize.weight(key: key, readers: version.readers, former: version.former)
-        let growth = weight - Self.weight(of: known, key: key)
+        let unused = shrinkage[table]?[key] ?? 0
+        let growth = weight - Self.weight(of: known, key: key) - unused
         let excess = count + growth - limit
         if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
         // Making a public row private adds a list of readers, so the row may now count as more rows (see ``RowSize``).
         // Allow this even at the row limit, if the count grows by only 1.
-        if let known, known.readers == nil, growth == 1 { return true }
+        if let known, known.readers == nil, growth == 1, unused == 0 { return true }
         guard !isShortOfMemory else { return false }
         let used = reserveUse[draft.publisher, default: 0]
         return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)
@@ -158,9 +165,15 @@ struct RowHeads: Sendable {
         head.writerHash = RowHead.writerHash(of: publisher)
         let known = tables[table]?[key]
         if let known, !isChecked { noteDisplacedReaders(between: known, and: head, key: key, from: message, in: table) }
-        if let known, known.rank >= head.rank { return (false, .nobody) }
+        let isNewest = known.map { $0.rank < head.rank } ?? true
+        let (oldWeight, newWeight) = (Self.weight(of: known, key: key), Self.weight(of: head, key: key))
+        let oldShrinkage = shrinkage[table]?[key] ?? 0
+        let largest = max(oldWeight + oldShrinkage, newWeight)
+        let newShrinkage = largest - (isNewest ? newWeight : oldWeight)
+        if newShrinkage != oldShrinkage { shrinkage[table, default: [:]][key] = newShrinkage > 0 ? newShrinkage : nil }
+        changeCount(by: largest - oldWeight - oldShrinkage, for: publisher)
+        guard isNewest else { return (false, .nobody) }
         tables[table, default: [:]][key] = head
-        changeCount(by: Self.weight(of: head, key: key) - Self.weight(of: known, key: key), for: publisher)
         guard let known else { return (true, .nobody) }
         return (true, known.isDeleted ? .nobody : FormerReaders.nobody.adding(known.readers))
     }
@@ -182,6 +195,7 @@ struct RowHeads: Sendable {
 
     mutating func forget(_ table: TopicGeneration) {
         for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { count -= readers.weight(key: key) }
+        for (_, weight) in shrinkage.removeValue(forKey: table) ?? [:] { count -= weight }
         count -= Self.weight(of: tables.removeValue(forKey: table) ?? [:])
         if count <= limit { reserveUse = [:] }
     }

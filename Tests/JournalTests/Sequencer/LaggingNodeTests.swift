@@ -96,6 +96,24 @@ struct LaggingNodeTests {
         #expect(late.sequencer.registry == remover.sequencer.registry)
     }
 
+    @Test("stays within the row limit while this peer makes large rows small")
+    func shrunkRows() throws {
+        var (remover, writer, late) = (Node(1), Node(2), Node(3))
+        try writer.create(table)
+        let readers = RowReaders(users: (1_000..<1_100).map { "reader-name-\($0)" }, groups: [])
+        for number in 0..<10 {
+            writer.write("\(number)", in: table, readers: .changed(readers))
+            remover.receive(from: writer)
+            for _ in 0..<2 { remover.write("\(number)", in: table, readers: .changed(nil)) }
+            writer.receive(from: remover)
+        }
+        late.receive(from: writer)
+        #expect(late.sequencer.rowCount > 100)
+        #expect(late.sequencer.rowCount <= 250)
+        try writer.destroy(table)
+        #expect(writer.sequencer.rowCount == 0)
+    }
+
     @Test("drops a schedule that this peer has removed")
     func removedSchedule() {
         var (remover, writer, late) = (Node(1), Node(2), Node(3))
