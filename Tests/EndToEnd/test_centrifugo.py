@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from centrifugo import API_KEY, CONFIGURATION, Raw, address, api, client, flags, publish, signed, subscribe
-from cluster import BINARY, LIMIT, Cluster, eventually
+from cluster import BINARY, LIMIT, Cluster, eventually, living
 from live import Refused, live
 from tokens import auth_flags, es384_token, token
 from wire import masked
@@ -460,6 +460,28 @@ async def test_the_api_controls_a_user_on_other_nodes(nodes, raw, name, protobuf
     assert spared.push()["refresh"]["ttl"] > 80_000
     server.refresh(cent.RefreshRequest(user=name, expired=True))
     assert spared.frame() == {"close": 3005}
+
+
+def test_a_node_that_was_declared_dead_gets_the_revocations_that_it_missed(tmp_path, raw):
+    with Cluster(3, *flags(tmp_path), *auth_flags(tmp_path), token=ADMIN) as cluster:
+        await_links(cluster)
+        first, _, paused = cluster
+        eve, mallory, trudy = (raw(paused, user) for user in ("eve", "mallory", "trudy"))
+        call(paused, "subscribe", user="eve", channel="closed:secrets")
+        assert "subscribe" in eve.push()
+        paused.pause()
+        try:
+            eventually("the node is declared dead", lambda: paused.name not in living(first))
+            for method, body in (
+                ("unsubscribe", {"user": "eve", "channel": "closed:secrets"}),
+                ("disconnect", {"user": "mallory"}),
+                ("refresh", {"user": "trudy", "expired": True}),
+            ):
+                eventually("the call succeeds", lambda: call(first, method, **body) == {"result": {}})
+        finally:
+            paused.resume()
+        assert "unsubscribe" in eve.push()
+        assert (mallory.frame(), trudy.frame()) == ({"close": 3503}, {"close": 3005})
 
 
 def test_an_event_stream_recovers_follows_and_ends(nodes, name):

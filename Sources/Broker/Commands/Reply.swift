@@ -16,7 +16,7 @@ package enum Reply: Sendable {
     case permission(TopicDefinition)
     indirect case history(TopicName, TopicPage)
     indirect case numbered(NumberedPage)
-    /// The ``UserInstruction`` was sent, but may not have reached the user's connections yet.
+    /// The ``UserInstruction`` was sent. If it may revoke access, all living nodes have received it.
     case instructed
     case census([NodeCensus])
     /// The newest version of a row.

@@ -68,12 +68,18 @@ package enum PeerMessage: Sendable {
     /// kinds of message that can revoke rights or confirm a revocation.
     ///
     /// Ordinary clients cannot use these messages to flood the queue. Only admins can send an `instruction`. Each event
-    /// loop sends only one round of `registryProbe` messages at a time.
+    /// loop sends only one round of `registryProbe` messages at a time for topics, and the others follow instructions.
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true
         default: false
         }
+    }
+
+    /// Whether this message waits for a peer that is declared dead. That peer may return with its clients connected.
+    package var outlastsOutage: Bool {
+        guard case .instruction(let instruction) = self else { return false }
+        return instruction.mayRevoke
     }
 
     /// Identifies the answer that this message belongs to; nil if the message is not a responder's reply. All parts of

@@ -35,6 +35,12 @@ package struct Peers {
     /// The other nodes that are alive, whether or not they are reachable.
     var living: Set<NodeID> { unreachable.nodes.union(runs.map(\.node)) }
 
+    /// The nodes that must confirm a loss of access: the living ones, and dead ones that were recently in contact.
+    var possiblyServing: Set<NodeID> { living.union(stillHeard) }
+
+    /// The living nodes and all that this node has lost, sorted. Some may have left the cluster.
+    var known: [NodeID] { possiblyServing.union(lostSince.keys).sorted() }
+
     /// Whether a node is alive and reachable.
     package func reaches(_ node: NodeID) -> Bool { !unreachable.contains(node) && runs.contains { $0.node == node } }
 

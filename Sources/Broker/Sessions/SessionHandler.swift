@@ -144,7 +144,8 @@ final class SessionHandler {
             let reason = "the request has \(size) bytes; it may have at most \(UserInstruction.byteLimit)"
             return turn.refuse(.invalidMessage(reason), connection, reference)
         }
-        for node in context.peers.reachable { turn.emit(.peerMessage(.instruction(instruction), to: node, loop: 0)) }
+        let nodes: [NodeID] = instruction.mayRevoke ? context.peers.known : context.peers.reachable
+        for node in nodes { turn.emit(.peerMessage(.instruction(instruction), to: node, loop: 0)) }
         // Send the instruction directly to every event loop of this node, instead of letting loop 0 forward it. If loop
         // 0 were busy, the client could get its reply before the instruction was forwarded.
         var local = instruction
@@ -153,7 +154,7 @@ final class SessionHandler {
             turn.emit(.peerMessage(.instruction(local), to: context.location.origin.node, loop: loop))
         }
         context.sessions[sessionIndex].deferReply()
-        instructions.append(connection, reference, &turn)
+        instructions.append(connection, reference, mayRevoke: instruction.mayRevoke, &turn)
     }
 
     func distribute(_ instruction: UserInstruction, _ turn: inout Turn) {
@@ -188,7 +189,15 @@ final class SessionHandler {
     }
 
     /// Handles the result of a `.confirmSending` effect.
-    func sendingConfirmed(_ turn: inout Turn) { instructions.answerOldest(&context.sessions, &turn) }
+    func sendingConfirmed(_ turn: inout Turn) { instructions.sendingConfirmed(context, &turn) }
+
+    /// Notes that a peer has received all instructions that were sent before a probe.
+    func probeAnswered(_ progress: RegistryProgress, _ turn: inout Turn) {
+        instructions.recordAnswer(progress, context, &turn)
+    }
+
+    /// Continues the wait for the peers to confirm instructions.
+    func instructionsAreDue(_ turn: inout Turn) { instructions.advance(context, &turn) }
 
     /// Copies the connection's principal to an additional session (a branch), and rechecks the branch's permissions.
     func adopt(_ branch: ConnectionID, from connection: ConnectionID, _ turn: inout Turn) {

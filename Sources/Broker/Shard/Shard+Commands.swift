@@ -227,7 +227,9 @@ extension Shard {
         case .registryProbe(let probe):
             let progress = probe.answer(from: context.ledger, at: turn.now.wall)
             turn.emit(.peerMessage(.registryProgress(progress), to: probe.id.origin.node, loop: probe.id.loop))
-        case .registryProgress(let progress): context.topics.confirmations.recordAnswer(progress, &turn)
+        case .registryProgress(let progress):
+            context.topics.confirmations.recordAnswer(progress, &turn)
+            sessionHandler.probeAnswered(progress, &turn)
         case .webhooksDone: break  // The front sends webhooks.
         case .trace(let order): monitoring.watch(order, &turn)
         case .traced(let report): monitoring.collectTrace(report, &turn)

@@ -193,6 +193,7 @@ extension Shard {
             case .closedSessions: closedSessions.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
+            case .instructions: sessionHandler.instructionsAreDue(&turn)
             case .groups: groups.groupsAreDue(&turn)
             case .groupRecord(let id, let sequence): subscriptionHandler.awaitGroupRecord(id, through: sequence, &turn)
             case .heldDeliveries:

@@ -228,7 +228,7 @@ struct TopicConfirmations {
 extension Peers {
     /// The peers that must confirm a write.
     fileprivate func asked(restrictsAccess: Bool) -> Set<NodeID> {
-        restrictsAccess ? living.union(stillHeard) : Set(reachable)
+        restrictsAccess ? possiblyServing : Set(reachable)
     }
 }
 

@@ -18,13 +18,16 @@ package struct Envelope: Equatable, Sendable {
     /// Whether the message may use the extra queue space that is kept for revoking rights. See
     /// ``ReplicationSettings/reservedPeerMessageBytes``.
     package let mayUseReserve: Bool
+    /// Whether the message stays queued while the receiver is considered dead.
+    package let outlastsOutage: Bool
     /// Identifies messages that must arrive without a gap, such as the parts of one answer. If one of them cannot be
     /// sent, the later ones are dropped.
     package let series: Int?
 
     package init(
         to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
-        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, series: Int? = nil, _ bytes: [UInt8]
+        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, outlastsOutage: Bool = false,
+        series: Int? = nil, _ bytes: [UInt8]
     ) {
         self.node = node
         self.loop = loop
@@ -32,6 +35,7 @@ package struct Envelope: Equatable, Sendable {
         self.returnPolicy = returnPolicy
         self.needs = needs
         self.mayUseReserve = mayUseReserve
+        self.outlastsOutage = outlastsOutage
         self.series = series
         self.bytes = bytes
     }

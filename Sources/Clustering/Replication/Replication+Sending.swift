@@ -145,20 +145,39 @@ extension Replication {
     ///
     /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
     /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or
-    /// kept. A kept message is dropped if it is still unsent when the peer is declared dead.
+    /// kept. A kept message is dropped if it is still unsent when the peer is declared dead, unless it has
+    /// ``Envelope/outlastsOutage``.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         if let series = envelope.series, brokenSeries.contains(series) { return }
-        let reserve = envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0
-        guard let index = index(of: envelope.node), lanes[index].isReachable,
+        let limit = queueLimit(for: envelope)
+        guard let index = index(of: envelope.node), lanes[index].isReachable || envelope.outlastsOutage,
             lanes[index].version >= envelope.needs,
             !lanes[index].isSilent || envelope.returnPolicy == .never,
             envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead,
-            lanes[index].peerMessages.append(envelope, limit: settings.peerMessageBytes + reserve)
+            lanes[index].peerMessages.append(envelope, limit: limit)
         else {
             if let series = envelope.series { brokenSeries.insert(series) }
+            // Otherwise a node that never returns would make all revocations fail.
+            if envelope.outlastsOutage, isGone(envelope.node) { return }
             return turn.effects.append(.peerMessageReturned(envelope))
         }
         flush(in: &turn)
+    }
+
+    private func queueLimit(for envelope: Envelope) -> Int {
+        if envelope.outlastsOutage, let lane = index(of: envelope.node),
+            !lanes[lane].isReachable || lanes[lane].isGivenUp
+        {
+            return settings.outagePeerMessageBytes
+        }
+        return settings.peerMessageBytes + (envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0)
+    }
+
+    /// Whether a peer is dead or removed, and nothing waits for it any more.
+    private func isGone(_ peer: NodeID) -> Bool {
+        guard !living.contains(peer) else { return false }
+        guard let lane = index(of: peer) else { return true }
+        return lanes[lane].isGivenUp
     }
 
     /// The maximum overhead of wrapping a peer message in an item, in bytes.

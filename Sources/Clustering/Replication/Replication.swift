@@ -131,7 +131,7 @@ package struct Replication {
         if !isReachable {
             lanes[index].dropInterest()
             subscribers.forget(peer)
-            for series in lanes[index].peerMessages.removeAll() { brokenSeries.insert(series) }
+            for series in lanes[index].peerMessages.dropForOutage() { brokenSeries.insert(series) }
             pulls.end(from: peer)
         }
         confirmAnnouncements(in: &turn)

@@ -101,6 +101,8 @@ package struct ReplicationSettings: Sendable {
     /// Extra queue space in bytes, on top of ``peerMessageBytes``. It is reserved for messages that revoke rights or
     /// confirm a revocation. These messages can then be sent even if clients have filled the queue with requests.
     package var reservedPeerMessageBytes = 4 * 1_024 * 1_024
+    /// How many bytes of revocations may wait for a peer that is dead or has long been silent. It misses further ones.
+    package var outagePeerMessageBytes = 1_024 * 1_024
     /// How many bytes of out-of-order records from memory topics are buffered per peer. Further records are dropped and
     /// fetched again later.
     package var earlyBytes = 1_024 * 1_024

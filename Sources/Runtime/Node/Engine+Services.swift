@@ -82,7 +82,8 @@ extension Engine: NodeServices {
         } else {
             let envelope = Envelope(
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
-                mayUseReserve: peerMessage.mayUseReserve, series: peerMessage.series, peerMessage.encoded)
+                mayUseReserve: peerMessage.mayUseReserve, outlastsOutage: peerMessage.outlastsOutage,
+                series: peerMessage.series, peerMessage.encoded)
             if !control.send(peerMessage, in: envelope) { loops[sender]?.returnUndelivered(peerMessage) }
         }
     }

@@ -220,6 +220,27 @@ struct PeerMessageTests {
         }
     }
 
+    @Test("that outlast an outage wait for a dead peer up to a limit, and do not fail once it is given up")
+    func keptDuringOutage() {
+        var settings = ReplicationSettings()
+        settings.outagePeerMessageBytes = 2
+        var bench = bench(settings)
+        let right = bench.right.id
+        func route(_ text: String, at time: Duration) {
+            let message = Envelope(to: right, loop: 0, from: 0, outlastsOutage: true, Array(text.utf8))
+            bench.left.act(at: .zero + time) { $0.route(message, in: &$1) }
+        }
+        bench.left.act { $0.reachable(right, false, in: &$1) }
+        for text in ["a", "too long"] { route(text, at: .zero) }
+        #expect(bench.left.lost.count == 1)
+        pass(&bench, from: .milliseconds(125), to: .seconds(9), losingRight: true, losingLeft: true)
+        for text in ["b", "c"] { route(text, at: .seconds(9)) }
+        #expect(bench.left.lost.count == 1)
+        bench.left.act(at: .zero + .seconds(9)) { $0.reachable(right, true, in: &$1) }
+        pass(&bench, from: .milliseconds(9_125), to: .seconds(11))
+        #expect(bench.right.peerMessages == ["a", "b"])
+    }
+
     @Test("may be expected from a restarted peer before its epoch is known")
     func restartedPeer() {
         var bench = bench()

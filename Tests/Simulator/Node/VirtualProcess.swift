@@ -128,7 +128,8 @@ package final class VirtualProcess {
             .peerMessage(
                 Envelope(
                     to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy,
-                    mayUseReserve: peerMessage.mayUseReserve, peerMessage.encoded)))
+                    mayUseReserve: peerMessage.mayUseReserve, outlastsOutage: peerMessage.outlastsOutage,
+                    peerMessage.encoded)))
     }
 
     /// Registers filters of an event loop without any client.

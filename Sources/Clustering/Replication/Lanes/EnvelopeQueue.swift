@@ -33,12 +33,15 @@ package struct EnvelopeQueue {
         return returned
     }
 
-    /// Drops all queued messages. Call it when the peer is dead.
+    /// Drops the queued messages, except those with ``Envelope/outlastsOutage``. Call it when the peer is dead.
     ///
     /// - Returns: the ``Envelope/series`` of the dropped messages.
     @discardableResult
-    package mutating func removeAll() -> [Int] {
-        defer { self = EnvelopeQueue() }
-        return envelopes.compactMap(\.series)
+    package mutating func dropForOutage() -> [Int] {
+        let series: [Int] = envelopes.compactMap { $0.outlastsOutage ? nil : $0.series }
+        let kept: [Envelope] = envelopes.filter { $0.outlastsOutage }
+        envelopes = Deque(kept)
+        bytes = kept.reduce(0) { $0 + $1.bytes.count }
+        return series
     }
 }

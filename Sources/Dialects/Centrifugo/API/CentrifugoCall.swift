@@ -98,7 +98,8 @@ package struct CentrifugoCall {
         let payload = CentrifugoInstruction.payload(method: method, body: body)
         let parsed = try CentrifugoInstruction(payload: payload)
         if case .inChannel(let name, _) = parsed.action { _ = try CentrifugoChannel(name, settings) }
-        let instruction = UserInstruction(user: parsed.user, dialect: CentrifugoConversation.name, payload: payload)
+        let instruction = UserInstruction(
+            user: parsed.user, dialect: CentrifugoConversation.name, payload: payload, mayRevoke: parsed.mayRevoke)
         return Self.ask(.instruct(instruction)) { reply in
             guard case .instructed = reply else { throw CentrifugoError(reply: reply) }
             return Self.result([])

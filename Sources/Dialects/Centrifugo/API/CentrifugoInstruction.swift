@@ -48,6 +48,15 @@ struct CentrifugoInstruction {
         }
     }
 
+    /// Whether the call may end or shorten the user's access.
+    var mayRevoke: Bool {
+        switch action {
+        case .inChannel(_, .serverUnsubscribe), .disconnect: true
+        case .inChannel: false
+        case .expire(let time): time != nil
+        }
+    }
+
     func applies(to connection: String) -> Bool {
         (client.isEmpty || client == connection) && !exceptions.contains(connection)
     }
