@@ -5,7 +5,7 @@ import urllib.request
 
 import pytest
 
-from cluster import BINARY, LIMIT, eventually
+from cluster import BINARY, LIMIT, Cluster, eventually, living
 from live import Gone
 from tokens import token
 
@@ -107,6 +107,16 @@ def test_all_connections_of_a_user_are_closed(guarded, connect_client):
         with pytest.raises(Gone):
             client.event()
     assert other.ask("list-topic")
+
+
+def test_disconnecting_a_user_warns_about_a_dead_node():
+    with Cluster(2) as cluster:
+        first, dead = cluster
+        dead.kill()
+        eventually("the node is declared dead", lambda: dead.name not in living(first))
+        command = [BINARY, "disconnect", "--user", "eve", "--url", f"http://{first.front}"]
+        result = subprocess.run(command, check=True, capture_output=True, text=True, timeout=LIMIT)
+        assert f"{dead.name} is down or cut off" in result.stderr
 
 
 def test_the_command_line_reaches_every_node(three, connect_client):

@@ -110,10 +110,21 @@ struct DisconnectCommand: AsyncParsableCommand {
     }
 
     private func disconnect(_ user: String) async throws {
-        for (node, rest) in try await NodeClients.of(client, all: true) {
-            let ended = try await rest.call(.DELETE, "/api/v1/connections?user=\(pathSegment(user))")
-            let count = ended["disconnected"]?.unsigned ?? 0
-            writeLine(client.json ? Array(ended.bytes) : Array("\(node): \(count) disconnected".utf8))
+        let nodes = try await NodeClients.of(client, all: true) { node in
+            writeError("roost: \(node) is down or cut off: repeat this command when it is back")
         }
+        // One failing node must not leave the user connected to the remaining nodes.
+        var failure: (any Error)?
+        for (node, rest) in nodes {
+            do {
+                let ended = try await rest.call(.DELETE, "/api/v1/connections?user=\(pathSegment(user))")
+                let count = ended["disconnected"]?.unsigned ?? 0
+                writeLine(client.json ? Array(ended.bytes) : Array("\(node): \(count) disconnected".utf8))
+            } catch {
+                writeError("roost: the user may still be connected to \(node)")
+                failure = error
+            }
+        }
+        if let failure { throw failure }
     }
 }
