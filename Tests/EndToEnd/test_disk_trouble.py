@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -185,14 +186,12 @@ def test_a_node_with_a_full_disk_does_not_acknowledge_replicated_messages(troubl
         client.replicate(topic, "after")
 
 
-@pytest.fixture
-def small_disk():
-    """A node whose data directory holds only 8 MiB and survives restarts. Also returns a command prefix with which
+@contextmanager
+def small_data_directory(node):
+    """Gives a node a data directory that holds only 8 MiB and survives restarts. Yields a command prefix with which
     other commands can access the directory."""
     if os.geteuid() != 0:
         pytest.skip("mounting a file system needs root")
-    cluster = Cluster(1)
-    node = cluster[0]
     mount = f'mkdir -p "{node.data}" && mount -t tmpfs -o size=8m tmpfs "{node.data}" && echo mounted && exec sleep infinity'
     keeper = subprocess.Popen(["unshare", "--mount", "sh", "-c", mount], stdout=subprocess.PIPE, text=True)
     inside = ["nsenter", "--mount", "--target", str(keeper.pid)]
@@ -201,12 +200,18 @@ def small_disk():
     try:
         if keeper.stdout.readline() != "mounted\n":
             pytest.skip("this machine allows no mount namespaces")
-        yield node.start(), inside
+        yield inside
     finally:
-        node.end()
         keeper.kill()
         keeper.wait()
-        cluster._folder.cleanup()
+
+
+@pytest.fixture
+def small_disk():
+    """A running node with a `small_data_directory`, and the command prefix for that directory."""
+    cluster = Cluster(1)
+    with small_data_directory(cluster[0]) as inside, cluster:
+        yield cluster[0], inside
 
 
 def fill(node, topic):

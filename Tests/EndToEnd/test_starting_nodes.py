@@ -7,7 +7,7 @@ import time
 import pytest
 
 from cluster import LIMIT, Cluster, eventually
-from test_disk_trouble import Disk, library  # noqa: F401
+from test_disk_trouble import Disk, fill, library, small_data_directory  # noqa: F401
 from tokens import auth_flags, token
 
 OWNER_ONLY, EVERYBODY = 127 << 7, (1 << 21) - 1
@@ -92,3 +92,17 @@ def test_a_starting_node_waits_for_a_connected_peer_that_is_ahead(cluster, conne
     else:
         disk.set_fault("ok")
         assert starting.await_ready().call("GET", "/api/v1/topics/vault", token=EVE)[0] == 403
+
+
+def test_a_node_with_a_full_disk_starts_although_its_peer_is_ahead(connect_client):
+    """Otherwise nobody could delete topics in a cluster whose disks are all full."""
+    running, starting = cluster = Cluster(2)
+    with small_data_directory(starting), cluster:
+        connect_client(starting).create("old")
+        fill(starting, "old")
+        starting.kill()
+        connect_client(running).create("new")
+        starting.start()
+        assert "has not sent its topics in time" in starting.tail()
+        assert starting.call("DELETE", "/api/v1/topics/old")[0] in (200, 204)
+        eventually("the node has caught up", lambda: starting.call("GET", "/api/v1/topics/new")[0] == 200)

@@ -170,7 +170,7 @@ package struct Replication {
                 needs.append(.contact)
             } else {
                 let canReport = isAccepting && lane.isWritable && !lane.push.isOutdated
-                needs.append(isAhead || canReport ? .registry : .blockedReport)
+                needs.append((isAhead && isAccepting) || canReport ? .registry : .blockedReport)
             }
         }
         fence.update(needs: needs, at: turn.now)

@@ -22,7 +22,8 @@ struct StallFence {
         /// The peer has registry records that this node lacks, or it can report its records but has not done so since
         /// the stall.
         case registry
-        /// The peer is not known to be ahead, and cannot report, because a disk is full or the peer needs an upgrade.
+        /// This node's disk accepts nothing. Or the peer is not known to be ahead, and cannot report, because its disk
+        /// is full or it needs an upgrade.
         case blockedReport
     }
 

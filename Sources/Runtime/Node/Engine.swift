@@ -173,10 +173,12 @@ package final class Engine: Sendable {
         var wait = StartupWait(at: began)
         var lastWarning = began
         while !isOver() {
-            let lag = try await control.inspect { [ledger] plane, _ in
+            var lag = try await control.inspect { [ledger] plane, _ in
                 let (vector, members) = ledger.read { ($0.vector, Array($0.registry.members.keys)) }
                 return plane.registryLag(held: vector, members: members)
             }
+            // A node with a full disk can fetch nothing. It must start anyway, so that clients can delete topics.
+            if case .fetching = lag, ledger.isDiskFull { lag = .connecting }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
             if case .fetching(let peers) = lag, now - lastWarning >= Self.waitWarningInterval {

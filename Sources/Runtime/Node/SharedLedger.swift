@@ -185,6 +185,9 @@ package final class SharedLedger: Sendable {
         return unavailableReason ?? read { $0.memoryPressure == .critical ? "this node has run out of memory" : nil }
     }
 
+    /// Whether the disk is full, but otherwise works.
+    var isDiskFull: Bool { state.withLock { $0.allowsDeletions } }
+
     /// Why the node cannot delete topics at present; nil if it can. Deletions can be possible even while publishes are
     /// refused.
     package var deletionUnavailableReason: String? {
