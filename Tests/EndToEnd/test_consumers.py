@@ -314,3 +314,44 @@ def test_a_node_that_was_frozen_gives_up_a_consumer_that_has_moved(three, connec
     third = consumer(three[0])
     publisher.replicate(topic, 2)
     assert third.process(1) == [2]
+
+
+@pytest.mark.parametrize("dispatcher", ["on the frozen node", "on another node", "moves away"])
+def test_a_group_keeps_messages_for_a_member_on_a_frozen_node(fresh_three, connect_client, consumer, dispatcher):
+    healthy, _, frozen = fresh_three.nodes
+    publisher = connect_client(healthy)
+    for topic in ("wills", "jobs"):
+        create(fresh_three, publisher, topic)
+    publisher.subscribe("wills")
+    visitor, member = consumer(healthy, "visitor", expiry=0), consumer(frozen, "member", expiry=0)
+    if dispatcher == "on another node":
+        visitor.consume("jobs", group="g")
+    member.consume("jobs", group="g")
+    consumer(frozen, "witness", expiry=0, will={"topicName": "wills", "message": "gone"})
+    fresh_three.await_equal_vectors()
+
+    frozen.pause()
+    assert publisher.event()["data"] == "gone", "the others clean up after the node"
+    if dispatcher == "moves away":
+        visitor.consume("jobs", group="g")
+    visitor.consume("jobs", group="unrelated")
+    visitor.close()
+    eventually("a group without such a member ends", lambda: set(stored(publisher, group="unrelated")) <= {"ended"})
+    publish_all(publisher, "jobs", range(100))
+    assert "ended" not in stored(publisher, group="g")
+    frozen.resume()
+
+    missing = set(range(100))
+    while missing:
+        missing.difference_update(member.process(1))
+    member.close()
+    eventually("the group ends", lambda: set(stored(publisher, group="g")) <= {"ended"})
+
+
+def test_a_group_ends_when_the_node_of_its_only_member_has_restarted(fresh_three, connect_client, consumer):
+    watcher = connect_client(fresh_three[0])
+    consumer(fresh_three[2], expiry=0).consume("jobs", group="g")
+    fresh_three.await_equal_vectors()
+    fresh_three[2].kill()
+    fresh_three[2].start()
+    eventually("the group ends", lambda: set(stored(watcher, group="g")) <= {"ended"})

@@ -229,6 +229,7 @@ final class ConsumerHandler {
     /// Updates a consumer group when a member joins, leaves or changes. The member can be connected to any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let key = consumers.groups.apply(event, &turn) else { return }
+        if event.what == .left { directory?.memberLeft(key, on: event.nodeID, at: turn.now.monotonic) }
         directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
         placeDispatcher(of: key, &turn)
         if let dispatcher = consumers.requeueDeliveries(of: key, after: event) {

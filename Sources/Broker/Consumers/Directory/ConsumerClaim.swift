@@ -63,6 +63,11 @@ struct ConsumerClaim {
 
     func hasMajority(of members: Int) -> Bool { answered.count > members / 2 }
 
+    /// Whether these nodes have answered. If all `members` have answered, any other node has left the cluster.
+    func hasAnswers(from nodes: Set<NodeID>, of members: Int) -> Bool {
+        nodes.isSubset(of: answered) || answered.count >= members
+    }
+
     func isOverdue(at now: MonotonicTime) -> Bool { now >= startTime + Self.timeout }
 
     /// Whether this claim wins against a concurrent claim of another node. Both nodes reach the same result.

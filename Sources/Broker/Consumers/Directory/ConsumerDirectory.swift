@@ -50,6 +50,7 @@ package struct ConsumerDirectory {
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
     /// For each group, the users who are currently connected as members.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
+    private var departures = GroupDepartures()
     private var reviews = ReviewQueue()
     /// Limits the writes that open and close consumers. Writes that save a consumer's progress use `saveBudget`
     /// instead. With a single budget, frequent saves could keep a user's clients from reconnecting.
@@ -100,6 +101,7 @@ package struct ConsumerDirectory {
 
     private mutating func reviewChanges(_ turn: inout Turn) {
         for key in table.drainChangedKeys() {
+            if key.isGroup, !isStoredGroup(key) { departures.forget(key) }
             guard let holder = holders[key] else {
                 reviews.append(key, &turn)
                 continue
@@ -150,6 +152,7 @@ package struct ConsumerDirectory {
     mutating func tableDeleted() {
         table = ConsumerTable(settings: settings, ledger: ledger)
         handedOver = [:]
+        departures = GroupDepartures()
     }
 
     // MARK: Rights
@@ -389,7 +392,8 @@ package struct ConsumerDirectory {
             if !isCleanup, let record = table[key], record.will != nil, record.version.writer == ledger.origin {
                 handedOver[key] = record.version
             }
-            answer(inquiry, about: key, isTaken: isCleanup && isInUse(key), &turn)
+            let isTaken: Bool = isCleanup && (isInUse(key) || mayHaveUnreachableMember(key, at: turn.now.monotonic))
+            answer(inquiry, about: key, isTaken: isTaken, &turn)
         }
         guard var claim = claims[key], !claim.awaitsAnswers(at: turn.now.monotonic) else { return }
         claim.add(table[key], from: ledger.origin)
@@ -413,6 +417,8 @@ package struct ConsumerDirectory {
                 turn.send(.saved(request.address.id, error), to: request.address)
             }
         } else if let record = table[key], record.version == claim.newest?.version {
+            let required: Set<NodeID> = departures.peers(of: key, at: turn.now.monotonic)
+            guard claim.hasAnswers(from: required, of: ledger.memberCount) else { return }
             cleanUp(record, afterClaim: true, &turn)
         }
     }
@@ -476,6 +482,11 @@ package struct ConsumerDirectory {
         reviews.append(group, &turn)
     }
 
+    /// Notes that a member of a group has left, or that its node was declared dead.
+    mutating func memberLeft(_ group: ConsumerKey, on node: NodeID, at now: MonotonicTime) {
+        if node != ledger.origin.node, isStoredGroup(group) { departures.note(node, in: group, at: now) }
+    }
+
     /// Cleans up consumers where necessary. It looks only at consumers whose record has changed or whose deadline has
     /// come, and only at a limited number of them per call.
     mutating func reviewsAreDue(_ turn: inout Turn) {
@@ -506,6 +517,10 @@ package struct ConsumerDirectory {
         // client of a will has returned on another node.
         let isTakeover = writer != ledger.origin
         guard isTakeover || key.isGroup || handedOver[key] != nil else { return cleanUp(record, &turn) }
+        if key.isGroup, record.status == .held, writer.node != ledger.origin.node {
+            // The dispatcher's node had a member, even if this node has started too late to see it.
+            departures.noteIfUnknown(writer.node, in: key, at: turn.now.monotonic)
+        }
         guard reviews.allowsClaim(of: key, isTakeover: isTakeover, runningClaims: claims.count, &turn) else { return }
         startClaim(key, for: nil, &turn)
     }
@@ -531,6 +546,18 @@ package struct ConsumerDirectory {
 
     private func isInUse(_ group: ConsumerKey) -> Bool {
         usersOfGroups[group] != nil || table.isReferenced(group)
+    }
+
+    private func isStoredGroup(_ key: ConsumerKey) -> Bool {
+        guard key.isGroup, let record = table[key] else { return false }
+        return record.status != .ended
+    }
+
+    /// Whether a member of the group may still be connected to a node that this node cannot reach.
+    private func mayHaveUnreachableMember(_ group: ConsumerKey, at now: MonotonicTime) -> Bool {
+        let isMissing: Bool = departures.peers(of: group, at: now).contains { !peers.reaches($0) }
+        // If the whole cluster is reachable, the missing node has been removed.
+        return isMissing && peers.reachable.count + 1 < ledger.memberCount
     }
 
     /// Handles the deadlines of a consumer whose client is disconnected. If the consumer's last will is due, publishes
