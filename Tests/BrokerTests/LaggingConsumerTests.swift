@@ -17,7 +17,9 @@ struct LaggingConsumerTests {
         peer.create("a")
     }
 
-    private func exchangeMessages() {
+    /// Returns the number of inquiries among the messages.
+    @discardableResult private func exchangeMessages() -> Int {
+        var inquiries = 0
         for _ in 0..<20 {
             _ = node.announced()
             for (sender, receiver) in [(node, peer), (peer, node)] {
@@ -28,8 +30,10 @@ struct LaggingConsumerTests {
                 let messages: [PeerMessage] = sender.peerMessages.map { $0.peerMessage }
                 sender.peerMessages = []
                 for message in messages { receiver.run { $0.route(message, at: receiver.now, into: &$1) } }
+                for case .consumer(.inquiry) in messages { inquiries += 1 }
             }
         }
+        return inquiries
     }
 
     private func open(_ name: String, on bench: Bench, expiry: Int = 600, will: LastWill? = nil) -> ConnectionID {
@@ -94,6 +98,24 @@ struct LaggingConsumerTests {
         let payloads: [String] = deliveredPayloads(member)
         let expected: [String] = isStored ? ["7", "8"] : ["8"]
         #expect(payloads == expected)
+    }
+
+    @Test("asks less and less often while the peer refuses to end a group")
+    func refusedCleanup() {
+        node.create("a")
+        let temporary = open("temporary", on: node, expiry: 0)
+        subscribe(temporary, on: node, group: "g")
+        let other = open("other", on: peer)
+        subscribe(other, on: peer, group: "g")
+        peer.close(other)
+        node.close(temporary)
+        var inquiries = 0
+        for _ in 0..<40 {
+            inquiries += exchangeMessages()
+            node.wait(.seconds(1))
+        }
+        #expect(inquiries >= 3)
+        #expect(inquiries <= 10)
     }
 
     @Test("publishes a delayed will only if the client has not resumed on the peer", arguments: [false, true])

@@ -153,6 +153,7 @@ package struct ConsumerDirectory {
         table = ConsumerTable(settings: settings, ledger: ledger)
         handedOver = [:]
         departures = GroupDepartures()
+        reviews.resetBackoffs()
     }
 
     // MARK: Rights
@@ -463,9 +464,13 @@ package struct ConsumerDirectory {
     }
 
     private mutating func endClaim(_ key: ConsumerKey, _ turn: inout Turn) {
-        guard claims.removeValue(forKey: key) != nil else { return }
+        guard let claim = claims.removeValue(forKey: key) else { return }
         turn.cancel(.directory(.claim(key)))
-        if table[key] != nil { reviews.schedule(key, after: settings.groups.retryDelay, &turn) }
+        if claim.request == nil, isStoredGroup(key) {
+            reviews.backOff(key, from: settings.groups.retryDelay, &turn)
+        } else if table[key] != nil {
+            reviews.schedule(key, after: settings.groups.retryDelay, &turn)
+        }
     }
 
     // MARK: Wills and expiry

@@ -8,9 +8,13 @@ package struct ReviewQueue {
     /// Limits how fast the consumers of a failed node are cleaned up. If at least this many ``ConsumerClaim``s are
     /// running, the next cleanup is postponed by 1 s.
     private static let claimLimit = 4_096
+    /// The delay between two attempts to end a group stops growing at this value.
+    private static let backoffLimit: Duration = .seconds(60)
 
     private var due = ArrivalList<ConsumerKey>()
     private var later = DeadlineQueue<ConsumerKey>()
+    /// The latest delay of each group whose cleanup has failed since the group last changed.
+    private var backoffs: [ConsumerKey: Duration] = [:]
     private var wakeAt = MonotonicTime.distantFuture
     private var takeoversAt = MonotonicTime.zero
 
@@ -18,6 +22,7 @@ package struct ReviewQueue {
 
     package mutating func append(_ key: ConsumerKey, _ turn: inout Turn) {
         later.cancel(key)
+        backoffs[key] = nil
         due.append(key)
         wakeSoon(&turn)
     }
@@ -28,6 +33,17 @@ package struct ReviewQueue {
         later.schedule(key, at: turn.now.monotonic + delay)
         wake(at: later.next, &turn)
     }
+
+    /// Schedules another review. The delay doubles with each call, until ``append(_:_:)`` reports a change.
+    mutating func backOff(_ key: ConsumerKey, from firstDelay: Duration, _ turn: inout Turn) {
+        var delay: Duration = firstDelay
+        if let previous = backoffs[key] { delay = min(previous * 2, Self.backoffLimit) }
+        backoffs[key] = delay
+        schedule(key, after: delay, &turn)
+    }
+
+    /// Forgets the delays of all groups.
+    mutating func resetBackoffs() { backoffs = [:] }
 
     /// Removes and returns the consumers to review now.
     package mutating func removeDue(_ turn: inout Turn) -> [ConsumerKey] {
