@@ -308,6 +308,18 @@ def test_idle_http_connections_and_incomplete_requests_are_closed():
         assert closed(node, "idle") == 3
 
 
+@pytest.mark.parametrize("methods", [["ET"], ["GET", "ET"]], ids=["first", "later"])
+def test_the_idle_timeout_applies_after_a_request_that_cannot_be_parsed(methods):
+    with Cluster(1, "--limits-idle-seconds", "1") as cluster:
+        node = cluster[0]
+        requests = "".join(f"{method} /healthz HTTP/1.1\r\nHost: {node.front}\r\n\r\n" for method in methods)
+        with connection(node) as wire, wire.makefile("rb") as stream:
+            wire.sendall(requests.encode())
+            assert b"HTTP/1.1 400 " in stream.read()
+            # So far, the node has closed only its sending side.
+            eventually("the node closes the connection", lambda: closed(node, "idle") >= 1)
+
+
 def test_each_http_request_restarts_the_idle_timeout():
     with Cluster(1, "--limits-idle-seconds", "1") as cluster:
         node = cluster[0]

@@ -68,7 +68,8 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
 
     func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
         if case .end = unwrapOutboundIn(data) {
-            unanswered -= 1
+            // A request whose head cannot be parsed gets a response, but was never counted.
+            unanswered = max(0, unanswered - 1)
             if unanswered == 0 { restartTimer(context) }
         }
         context.write(data, promise: promise)
