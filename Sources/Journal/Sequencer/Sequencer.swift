@@ -257,14 +257,6 @@ package struct Sequencer: Sendable {
                 forSource: source.generation, lowest: generation,
                 startsSpares: wireVersion >= WireVersions.spareGenerations)
         }
-        // A peer's messages can arrive before the creation of their topic. A rival topic would adopt them, and its
-        // owner could read and delete them. Topics that the nodes create for themselves have no rival owners.
-        if source == nil, !name.isTopLevelSystem,
-            let early = heads[TopicGeneration(name: name, generation: generation)],
-            early.cursor.offsets.keys.contains(where: { $0.origin.node != origin.node })
-        {
-            return .failure(.topicChanged)
-        }
         let created = write(
             .created(
                 name, generation: generation, kind: kind, durability: durability, owner: owner,

@@ -4,7 +4,7 @@ import Model
 package enum SequencerRefusal: Error, Equatable, Sendable {
     case topicUnknown
     case topicExists
-    /// The topic's permissions have changed since the caller checked them, or its creation is still on its way here.
+    /// The topic's permissions have changed since the caller checked them.
     case topicChanged
     /// The topic is a table, but the message is not a row.
     case notAStream

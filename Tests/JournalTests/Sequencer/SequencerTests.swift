@@ -29,22 +29,6 @@ struct SequencerTests {
         return (sequencer, batch)
     }
 
-    @Test("refuses to create a topic whose messages have arrived before its creation")
-    func earlyMessages() throws {
-        let (_, creation) = try sequencer()
-        var publisher = Sequencer(start: SequencerStart(origin: peer))
-        var (published, batch): ([Sequenced], [Sequenced]) = ([], [])
-        for item in creation { _ = publisher.admit(item.record, at: wall, into: &batch) }
-        _ = try publisher.publish(draft(), at: wall, into: &published).get()
-        let third = Origin(node: NodeID(rawValue: 3), epoch: Epoch(rawValue: 30))
-        var late = Sequencer(start: SequencerStart(origin: third))
-        for item in published { _ = late.admit(item.record, at: wall, into: &batch) }
-        let result = late.create(
-            topic, kind: .stream, durability: .disk, owner: "eve", groups: [], settings: TopicSettings(), at: wall,
-            into: &batch)
-        #expect(result == .failure(.topicChanged))
-    }
-
     @Test("does not reuse a generation that was deleted under another spelling after a purge")
     func otherSpelling() throws {
         var (sequencer, batch) = try sequencer()
