@@ -32,6 +32,7 @@ package struct Sequencer: Sendable {
     /// The existing topics for which this process has written a registry record, although another process is their
     /// creator.
     private var sharedTopics: Set<TopicName> = []
+    private var deferredDeletions: DeferredDeletions
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
@@ -47,6 +48,7 @@ package struct Sequencer: Sendable {
         recent = MessageIDCache(settings: settings)
         clockOffsets = ClockOffsets(own: start.origin)
         rows = RowHeads(start.rows, limit: settings.rows)
+        deferredDeletions = DeferredDeletions(settings: settings)
         deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
@@ -581,13 +583,13 @@ package struct Sequencer: Sendable {
             topicWriters.advance(record.origin, to: record.position, at: record.time)
             let transition = registry.merge(change, stamp: stamp).map { withHeads($0) }
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
-            if case .destroyed(let name, let generation) = change, registry.topic(name)?.generation != generation {
-                // If the creation has not arrived, there is no transition, but the topic can still have rows here.
-                forget(TopicGeneration(name: name, generation: generation))
-            }
             if let transition {
                 deletedNames?.charge(for: transition, in: registry, at: min(record.time.wall, wall))
                 applyPeerTransition(transition, at: wall, into: &batch)
+            }
+            if case .destroyed(let name, let generation) = change, registry.topic(name)?.generation != generation {
+                // If the creation has not arrived, there is no transition, but the topic can still have rows here.
+                forget(TopicGeneration(name: name, generation: generation))
             }
         case .member(let member):
             registry.merge(member, stamp: stamp)
@@ -618,20 +620,24 @@ package struct Sequencer: Sendable {
     ) {
         guard let before = transition.before else { return }
         let hasOwnRecords = before.creator == origin || ownOffsets[before] > 0 || sharedTopics.contains(before.name)
+        let oldRowCount = rows.count
         forgetEnded(transition)
         if registry.ended(before.name) >= before.generation {
-            if hasOwnRecords { restateDeletion(of: before, at: wall, into: &batch) }
+            guard hasOwnRecords else { return }
+            let ended = TopicGeneration(name: before.name, generation: before.generation)
+            deferredDeletions.append(ended, rowCount: oldRowCount - rows.count)
+            while let due = deferredDeletions.removeExcess() { restateDeletion(of: due, at: wall, into: &batch) }
         } else if before.creator == origin, transition.after?.creator != origin {
             // A concurrent creation has won, but the losing one stays in this node's journal.
             sharedTopics.insert(before.name)
         }
     }
 
-    /// Writes a copy of a peer's deletion of a topic, before this node's clients can reuse the freed room.
+    /// Writes a copy of a peer's deletion of a topic.
     ///
     /// Suppose that a client keeps filling tables on node A and deleting them on node B. If node C receives only A's
-    /// records, it runs out of memory. With the copies, A's records stay within A's limits on their own.
-    private mutating func restateDeletion(of topic: TopicDefinition, at wall: WallTime, into batch: inout [Sequenced]) {
+    /// records, it runs out of memory. With the copies, A's records stay close to A's limits on their own.
+    private mutating func restateDeletion(of topic: TopicGeneration, at wall: WallTime, into batch: inout [Sequenced]) {
         // No node may find the name of a replaced topic unused, so copy the new topic first. A dead-letter topic is the
         // exception: it must not arrive before the deletion of an earlier source (see `create`).
         if let next = registry.topic(topic.name), topic.name.deadLetterSource == nil {

@@ -91,6 +91,8 @@ package struct SequencerSettings: Sendable {
     /// reached, each user may add another 5% (50,000 rows by default), until the total is 25% above the limit. Rows
     /// from peers are always accepted.
     package var rows = 1_000_000
+    /// How many deletions by peers may wait to be copied (``DeferredDeletions``). Default 1,024.
+    package var deferredDeletions = 1_024
     /// The memory limit for the names of deleted topics, in bytes; nil means no limit. When the names exceed this
     /// limit, the node slows down users who delete many topics: they must wait a while before they can create a topic
     /// with a new name.

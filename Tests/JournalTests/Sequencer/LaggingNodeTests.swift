@@ -9,9 +9,10 @@ struct LaggingNodeTests {
         var batch: [Sequenced] = []
         let wall = WallTime(milliseconds: 1_000_000)
 
-        init(_ number: UInt64) {
+        init(_ number: UInt64, deferredDeletions: Int = 0) {
             var settings = SequencerSettings()
             settings.rows = 200
+            settings.deferredDeletions = deferredDeletions
             let origin = Origin(node: NodeID(rawValue: number), epoch: Epoch(rawValue: 10))
             sequencer = Sequencer(start: SequencerStart(origin: origin), settings: settings)
         }
@@ -65,6 +66,18 @@ struct LaggingNodeTests {
         writer.receive(from: remover)
         late.receive(from: writer)
         #expect(late.sequencer.rowCount == 0)
+    }
+
+    @Test("keeps a deleted table for that peer's last writes, unless it is large", arguments: [20, 21])
+    func deferredDeletion(rowCount: Int) throws {
+        var (remover, writer, late) = (Node(1), Node(2, deferredDeletions: 1), Node(3))
+        try writer.create(table)
+        for number in 0..<rowCount { writer.write("\(number)", in: table) }
+        remover.receive(from: writer)
+        try remover.destroy(table)
+        writer.receive(from: remover)
+        late.receive(from: writer)
+        #expect(late.sequencer.rowCount == (rowCount > 20 ? 0 : rowCount))
     }
 
     @Test("drops a topic that this peer has deleted", arguments: [false, true])
