@@ -13,6 +13,9 @@ private struct ScanProgress {
 extension Log {
     /// The approximate maximum number of bytes that one scan reads from disk. The next scan continues where this scan
     /// stopped.
+    ///
+    /// A scan exceeds this budget rather than stop before its first record. It starts at an earlier mark, and a large
+    /// batch or damaged range after that mark could otherwise use up the budget of every attempt.
     static let scanBudget = 1 << 20
 
     /// Reads the records that one node process (origin) wrote, in log order. The result also lists the requested
@@ -83,7 +86,8 @@ extension Log {
         var position = segment.start(for: progress.chunk.next)
         var length = RecordReader.windowSize
         while position < segment.size {
-            guard budget > 0, let step = try source(segment, position, length) else { return false }
+            let hasAdvanced = progress.chunk.next > max(scan.from, 1)
+            guard budget > 0 || !hasAdvanced, let step = try source(segment, position, length) else { return false }
             budget -= max(1, step.bytes.count)
             for each in step.found {
                 if case .damage(let range) = each, repairs.isEnabled, !segment.isKnownDamaged(range) {
@@ -101,7 +105,10 @@ extension Log {
                 }
                 var reader = ByteReader(step.bytes[range])
                 // An unreadable record counts as damage.
-                guard let record = Self.decode(&reader) else { continue }
+                guard let record = Self.decode(&reader) else {
+                    progress.chunk.next = sequence + 1
+                    continue
+                }
                 guard addRecord(Sequenced(sequence: sequence, record: record), of: scan, into: &progress, left: &left)
                 else {
                     return false

@@ -12,16 +12,17 @@ package struct ScanTicket: Sendable {
         var buffer = ScanBuffer(segment: segment.number, revision: segment.revision)
         var (position, length) = (position, RecordReader.windowSize)
         var (budget, wanted) = (Log.scanBudget, scan.byteLimit)
+        var hasAdvanced = false
         repeat {
             let step = try SegmentStep(of: segment, at: position, length: length, in: storage)
             buffer.steps.append((position, length, step))
             budget -= max(1, step.bytes.count)
-            for case .frame(let sequence, _, _, let range) in step.found
-            where sequence >= scan.from && Log.origin(of: step.bytes, range) == scan.origin {
-                wanted -= range.count
+            for case .frame(let sequence, _, _, let range) in step.found where sequence >= scan.from {
+                hasAdvanced = true
+                if Log.origin(of: step.bytes, range) == scan.origin { wanted -= range.count }
             }
             (position, length) = (step.next, step.length)
-        } while position < segment.size && budget > 0 && wanted >= 0
+        } while position < segment.size && (budget > 0 || !hasAdvanced) && wanted >= 0
         return buffer
     }
 }
