@@ -81,6 +81,22 @@ struct LaggingConsumerTests {
         #expect(payloads == ["7", "8", "9"])
     }
 
+    @Test("does not repeat an acknowledged message when the deletion of an earlier topic with that name arrives")
+    func lateDeletion() {
+        node.create("a")
+        peer.ledger.replaceTopic(topic("a"), owner: "alice")
+        let first = open("c", on: peer)
+        subscribe(first, on: peer)
+        receive(["7"], on: peer)
+        peer.send(.consumer(.acknowledge(1)), from: first)
+        peer.close(first)
+        let second = open("c", on: node)
+        node.ledger.replaceTopic(topic("a"), owner: "alice")
+        receive(["7", "8"], on: node)
+        let payloads: [String] = deliveredPayloads(second)
+        #expect(payloads == ["8"])
+    }
+
     @Test("ends a group only if the peer knows no member either", arguments: [false, true])
     func unknownMember(isStored: Bool) {
         node.create("a")

@@ -218,11 +218,12 @@ final class ConsumerHandler {
 
     func removeConsumers(ofDeleted name: TopicName, _ turn: inout Turn) {
         if name == .consumers { directory?.tableDeleted() }
+        let generation: UInt32 = context.topics[name]?.definition.generation ?? .max
         for consumer in consumers.reading(name) {
             turn.countUpdates(1)
             consumer.window.requeueSetAside(of: name)
             consumers.groups[consumer.key]?.stopWaiting(name)
-            consumer.reader.forget(name, &context.topics)
+            consumer.reader.forget(name, through: generation, &context.topics)
         }
     }
 

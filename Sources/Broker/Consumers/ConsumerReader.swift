@@ -181,9 +181,13 @@ package struct ConsumerReader {
     }
 
     /// Forgets a topic that is being deleted, or that no subscription matches any more.
-    mutating func forget(_ topic: TopicName, _ topics: inout Topics) {
+    ///
+    /// - Parameter generation: the last generation to forget. A consumer that has moved here from another node may
+    ///   already have read later ones.
+    mutating func forget(_ topic: TopicName, through generation: UInt32 = .max, _ topics: inout Topics) {
         endBacklog(of: topic, &topics)
-        cursors[topic] = nil
+        let later: Cursor? = cursors[topic]?.generations { $0 > generation }
+        cursors[topic] = later?.isEmpty == false ? later : nil
         cursors.shrinkIfSparse()
     }
 
