@@ -201,6 +201,8 @@ class Inputs:
     def cursor(self):
         partition = self.one("AAAAAAAAAAAAAAAAAAAAAA.1", "1vONRRWlOvgBof0a5P-Ueg.4294967295", self.text)
         count = self.chance.choice([0, 16_384, 16_385]) if self.often(0.1) else 1
+        if count > 1:
+            partition = partition[:64]  # Thousands of copies of a long text would take gigabytes.
         return {f"{partition}{number or ''}": self.number() for number in range(count)}
 
     def since(self):
