@@ -34,11 +34,28 @@ package final class Acknowledger {
         case .reply(let reply):
             guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
             context.sessions[sessionIndex].completeDeferredReply()
-            if case .published(_, _, let level) = reply, entry.reference.wantsReply {
-                context.counters.latencies.noteAcknowledgement(level, since: entry.startTime)
+            if case .published(let topic, let receipt, let level) = reply {
+                if level == .replicated, let refusal = replacementRefusal(of: receipt, in: topic) {
+                    return turn.refuse(refusal, entry.connection, entry.reference)
+                }
+                if entry.reference.wantsReply {
+                    context.counters.latencies.noteAcknowledgement(level, since: entry.startTime)
+                }
             }
             turn.answer(reply, entry.connection, entry.reference)
         }
+    }
+
+    /// Returns an error if another node has replaced the topic to which a message was added.
+    ///
+    /// The new topic may be older than the message, in which case the publisher meant the new one. A peer that has the
+    /// new topic sends it before it confirms the message. This loop may be behind, so it must ask the ledger.
+    private func replacementRefusal(of receipt: Receipt, in name: TopicName) -> Refusal? {
+        guard context.ledger.lastTopicChange > receipt.sequence, let topic = context.ledger.definition(of: name),
+            topic.generation > receipt.partition.generation, topic.creator != context.ledger.origin
+        else { return nil }
+        return .notReplicated(
+            "topic \"\(name)\" was deleted and created again, and the new topic does not have this message")
     }
 
     /// Fails the writes that have waited too long for their acknowledgement.

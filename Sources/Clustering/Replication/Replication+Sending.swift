@@ -5,6 +5,10 @@ extension Replication {
     /// which records now count as replicated.
     mutating func flush(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
+            if !lanes[index].corrections.isEmpty {
+                let records = syncedRecords
+                lanes[index].advanceCorrections(records, ledger: turn.ledger)
+            }
             let wasOutdated = lanes[index].push.isOutdated
             sendFrames(index, in: &turn)
             if lanes[index].push.isOutdated, !wasOutdated {
@@ -269,22 +273,18 @@ extension Replication {
     private static func snapshot(of registry: Registry) -> [LaneItem] {
         var items: [LaneItem] = []
         for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {
-            items.append(snapshotItem(.member(MemberRecord(node: node, name: member.name)), member.stamp))
+            items.append(.snapshot(.member(MemberRecord(node: node, name: member.name)), member.stamp))
         }
         for (_, departure) in registry.departed.sorted(by: { $0.key < $1.key }) {
-            items.append(snapshotItem(.departure(departure.record), departure.stamp))
+            items.append(.snapshot(.departure(departure.record), departure.stamp))
         }
         for (id, entry) in registry.schedules.sorted(by: { $0.key < $1.key }) {
-            items.append(snapshotItem(.schedule(entry.snapshotChange(id: id)), entry.stamp))
+            items.append(.snapshot(.schedule(entry.snapshotChange(id: id)), entry.stamp))
         }
-        items += registry.purges.map { snapshotItem(.purge($0), .snapshotDeletion) }
+        items += registry.purges.map { LaneItem.snapshot(.purge($0), .snapshotDeletion) }
         for entry in registry.sortedEntries {
-            for (change, stamp) in entry.snapshotChanges { items.append(snapshotItem(.topic(change), stamp)) }
+            for (change, stamp) in entry.snapshotChanges { items.append(.snapshot(.topic(change), stamp)) }
         }
         return items
-    }
-
-    private static func snapshotItem(_ body: Record.Body, _ stamp: Stamp) -> LaneItem {
-        .record(Record(origin: stamp.origin, slot: .system, position: 0, time: stamp.time, seen: 0, body: body))
     }
 }

@@ -197,11 +197,22 @@ package struct Replication {
                 let shifts = presence.registryChanged(by: batch[index], topics: turn.ledger.topicEntry)
                 report(shifts, in: &turn)
             }
-            guard batch[index].record.origin == own else { continue }
+            guard batch[index].record.origin == own else {
+                if batch[index].isSilent { checkTopic(of: batch[index], ledger: turn.ledger) }
+                continue
+            }
             tail.append(batch[index])
             if !isStandalone { publishedTopics.published(batch[index].record) }
         }
         if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }
+    }
+
+    /// Checks whether a peer's message was hidden because the peer has missed that its topic was replaced.
+    private mutating func checkTopic(of item: Sequenced, ledger: any ReplicaLedger) {
+        guard let message = item.record.message, let index = index(of: item.record.origin.node),
+            lanes[index].run == item.record.origin
+        else { return }
+        lanes[index].corrections.check(message, sequence: item.sequence, ledger: ledger)
     }
 
     /// Reports that everything up to a local sequence number is synced.

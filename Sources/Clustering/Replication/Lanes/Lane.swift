@@ -17,6 +17,7 @@ struct Lane {
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
     var reads = PeerReads()
+    var corrections = TopicCorrections()
     var told = AnnouncementProgress()
     /// The change of this node's subscription filters that is being sent.
     var ownInterest = InterestQueue()
@@ -124,7 +125,15 @@ struct Lane {
     ///   - vector: for each writer, the position of its last synced record.
     mutating func synced(through sequence: UInt64, _ vector: VersionVector) {
         let run = self.run
-        inbound.synced(through: sequence) { slot in run.map { vector[$0, slot] } ?? .max }
+        // An outdated peer gets nothing more until it is upgraded, so it would wait for its corrections for ever.
+        let reported = push.isOutdated ? sequence : min(sequence, corrections.syncLimit)
+        inbound.synced(through: reported) { slot in run.map { vector[$0, slot] } ?? .max }
+    }
+
+    /// Prepares the next corrections, and acknowledges the frames whose corrections the peer has received.
+    mutating func advanceCorrections(_ records: SyncedRecords, ledger: any ReplicaLedger) {
+        corrections.advance(window: window, ledger: ledger)
+        synced(through: records.through, records.vector)
     }
 
     /// Starts pushing this node's records, beginning after the positions that the peer already has.
@@ -194,7 +203,7 @@ struct Lane {
 
     /// Fills the next frame from these sources, in order of priority:
     ///
-    /// 1. control messages, and then this node's subscription filters
+    /// 1. control messages, corrections of topics, and then this node's subscription filters
     /// 2. messages for the peer's event loops
     /// 3. data that was read from the log or a ring buffer
     /// 4. this node's newest records
@@ -207,6 +216,7 @@ struct Lane {
             taken += 1
         }
         if taken > 0 { control.removeFirst(taken) }
+        corrections.fill(&body, frame: window.nextSequence)
         while let part = ownInterest.moveNext(into: &body, of: window) { told.sent(part, in: window.nextSequence) }
         // A frame is normally filled with peer messages first, and then with log records. But if peer messages filled
         // the whole previous frame, start with the records. Otherwise a flood of peer messages could stop replication.

@@ -65,6 +65,11 @@ package enum LaneItem: Sendable {
 }
 
 extension LaneItem {
+    /// Returns a record of a registry snapshot. It has no position, so the receiver can merge it at any time.
+    static func snapshot(_ body: Record.Body, _ stamp: Stamp) -> LaneItem {
+        .record(Record(origin: stamp.origin, slot: .system, position: 0, time: stamp.time, seen: 0, body: body))
+    }
+
     /// Whether the item starts a session.
     var isStart: Bool {
         if case .start = self { true } else { false }

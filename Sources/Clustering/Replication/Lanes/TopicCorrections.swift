@@ -1,0 +1,68 @@
+import DequeModule
+import Model
+
+/// Tells a peer that it is publishing to a topic that was deleted and created again.
+///
+/// Such a message belongs to the deleted topic, so no node will keep it. The peer must learn this before it confirms
+/// the message as `replicated`, but the deletion may be stuck behind other records, or on another link. So this node
+/// sends a *correction* ahead of its records: a snapshot of the topic. Until the peer has received the correction, this
+/// node does not report the message as synced.
+///
+/// Corrections are sent in rounds. A round starts when the peer has received the previous one.
+struct TopicCorrections {
+    /// The maximum number of topics in a round. The messages of further topics cause no correction.
+    private static let maximumTopics = 4_096
+
+    private struct Round {
+        /// The local sequence number of the first message that waits for this round.
+        let firstSequence: UInt64
+        var unsent: Deque<LaneItem>
+        /// The number of the last frame that carried an item of this round.
+        var lastFrame: UInt64 = 0
+    }
+
+    private var round: Round?
+    private var nextTopics: Set<TopicName> = []
+    /// The local sequence number of the first message that waits for the next round.
+    private var nextFirstSequence = UInt64.max
+
+    /// Whether no correction is queued or in flight.
+    var isEmpty: Bool { round == nil && nextTopics.isEmpty }
+
+    /// The highest local sequence number that this node may report to the peer as synced.
+    var syncLimit: UInt64 { (round?.firstSequence ?? nextFirstSequence) - 1 }
+
+    /// Queues a correction if the peer's message belongs to a topic that a newer one has replaced.
+    mutating func check(_ message: Message, sequence: UInt64, ledger: any ReplicaLedger) {
+        // Clients cannot publish to system topics, and a dead-letter topic must not arrive before its source.
+        guard !message.topic.isSystem, nextTopics.count < Self.maximumTopics, !nextTopics.contains(message.topic),
+            let entry = ledger.topicEntry(message.topic), entry.ended >= message.generation, entry.live != nil
+        else { return }
+        nextTopics.insert(message.topic)
+        nextFirstSequence = min(nextFirstSequence, sequence)
+    }
+
+    /// Ends the current round if the peer has received it, and starts the next.
+    mutating func advance(window: SendWindow, ledger: any ReplicaLedger) {
+        if let current = round, current.unsent.isEmpty, window.isReceived(current.lastFrame) { round = nil }
+        guard round == nil, !nextTopics.isEmpty else { return }
+        var items = Deque<LaneItem>()
+        for name in nextTopics.sorted(byTopic: { $0 }) {
+            guard let entry = ledger.topicEntry(name), entry.live != nil else { continue }
+            // A snapshot starts with the deletion. Send it last, so that the peer never finds the name unused.
+            let snapshot: [LaneItem] = entry.snapshotChanges.map { LaneItem.snapshot(.topic($0.change), $0.stamp) }
+            items.append(contentsOf: snapshot.dropFirst())
+            items.append(contentsOf: snapshot.prefix(1))
+        }
+        if !items.isEmpty { round = Round(firstSequence: nextFirstSequence, unsent: items) }
+        (nextTopics, nextFirstSequence) = ([], .max)
+    }
+
+    /// Moves as many unsent items as fit into the frame with the number `frame`.
+    mutating func fill(_ body: inout FrameBody, frame: UInt64) {
+        while !body.isFull, let item = round?.unsent.popFirst() {
+            body.append(item)
+            round?.lastFrame = frame
+        }
+    }
+}
