@@ -97,6 +97,28 @@ struct LaggingConsumerTests {
         #expect(payloads == ["8"])
     }
 
+    @Test("delivers a consumer's messages when a grant arrives late", arguments: [false, true])
+    func lateGrant(hasPosition: Bool) {
+        let creation = TopicCreation(
+            name: topic("a"), kind: .stream, durability: .disk, owner: "bob", groups: [],
+            settings: TopicSettings(permission: PermissionMask(guest: [], owner: .all, group: [])))
+        _ = node.ledger.createTopic(creation)
+        let first = open("c", on: peer)
+        subscribe(first, on: peer)
+        if hasPosition { receive(["7"], on: peer) }
+        peer.close(first)
+        receive(["7", "8"], on: node)
+        let second = open("c", on: node)
+        if hasPosition { node.wait(.seconds(61)) }
+        receive(["9"], on: node)
+        let early: [String] = deliveredPayloads(second)
+        #expect(early.isEmpty)
+        _ = node.ledger.changeTopic(topic("a"), retention: nil, permission: .standard)
+        receive(["10"], on: node)
+        let payloads: [String] = deliveredPayloads(second)
+        #expect(payloads == ["7", "8", "9", "10"])
+    }
+
     @Test("ends a group only if the peer knows no member either", arguments: [false, true])
     func unknownMember(isStored: Bool) {
         node.create("a")

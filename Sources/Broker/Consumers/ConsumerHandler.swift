@@ -8,6 +8,7 @@ final class ConsumerHandler {
     private let acknowledger: Acknowledger
     private let saver: ConsumerSaver
     private let memoryLimiter: GroupMemoryLimiter
+    private let loader: ConsumerLoader
     private let consumerSender: ConsumerSender
     private let sharing: SharingHandler
     private let consumerLifecycle: ConsumerLifecycle
@@ -17,14 +18,15 @@ final class ConsumerHandler {
 
     init(
         context: ShardContext, consumers: Consumers, acknowledger: Acknowledger, saver: ConsumerSaver,
-        memoryLimiter: GroupMemoryLimiter, consumerSender: ConsumerSender, sharing: SharingHandler,
-        consumerLifecycle: ConsumerLifecycle, groupMembers: GroupMemberHandler
+        memoryLimiter: GroupMemoryLimiter, loader: ConsumerLoader, consumerSender: ConsumerSender,
+        sharing: SharingHandler, consumerLifecycle: ConsumerLifecycle, groupMembers: GroupMemberHandler
     ) {
         self.context = context
         self.consumers = consumers
         self.acknowledger = acknowledger
         self.saver = saver
         self.memoryLimiter = memoryLimiter
+        self.loader = loader
         self.consumerSender = consumerSender
         self.sharing = sharing
         self.consumerLifecycle = consumerLifecycle
@@ -207,7 +209,13 @@ final class ConsumerHandler {
                 turn.countUpdates(1)
                 consumerLifecycle.holdInterest(in: match.id.filter, for: consumer, &turn)
             }
-            if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) {
+            let mustCatchUp: Bool =
+                if isNew {
+                    hasBacklog || consumer.reader.cursors[name] != nil
+                } else {
+                    loader.hasSkippedMessages(of: topic, consumer, at: turn.now.monotonic)
+                }
+            if mustCatchUp {
                 guard consumerSender.admitMessage(in: name, to: consumer, &turn) else { continue }
                 consumer.reader.catchUp(in: name)
             }

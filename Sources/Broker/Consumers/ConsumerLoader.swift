@@ -125,15 +125,51 @@ final class ConsumerLoader {
     /// This node cannot tell whether it is far behind or the message is gone: peers do not send the offsets of expired
     /// messages and replaced rows. So waiting without a limit could block the consumer forever.
     private func stopWaiting(for delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
+        reportLoss(of: delivery, to: consumer, &turn)
+        if canReadAgain(delivery, consumer) { consumer.reader.markUnread(from: delivery) }
+    }
+
+    /// Call this before dropping a delivery. If the consumer may not read the topic, it gets the message again when
+    /// access is granted (see ``hasSkippedMessages(of:_:at:)``). Where that is impossible, it gets a gap now.
+    func keepPositionIfDenied(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
+        guard consumer.isDurable, !consumer.key.isGroup, delivery.assignment == nil, delivery.tag.isEmpty,
+            delivery.guarantee != .unacknowledged, let topic = context.topics.index(of: delivery.topic),
+            !mayRead(topic, consumer)
+        else { return }
+        guard canReadAgain(delivery, consumer) else { return reportLoss(of: delivery, to: consumer, &turn) }
+        consumer.reader.markUnread(from: delivery)
+    }
+
+    /// Whether a consumer has skipped messages of a topic that it may now read, and should get them.
+    ///
+    /// A consumer skips a topic that it may not read. But this node may only have missed that access was granted, so
+    /// the consumer keeps its position. If a wildcard has no position, the topic's messages may be older than the
+    /// subscription. The consumer then reads them only if it has just resumed, as it would have with a timely grant.
+    func hasSkippedMessages(of topic: TopicIndex, _ consumer: Consumer, at now: MonotonicTime) -> Bool {
+        guard consumer.isDurable, !consumer.key.isGroup else { return false }
+        let name = context.topics[topic].name
+        let cursor: Cursor? = consumer.reader.cursors[name]
+        guard !context.topics[topic].isCovered(by: cursor ?? Cursor()), mayRead(topic, consumer) else { return false }
+        let hasJustResumed: Bool = !consumer.earlierSessions.isEmpty && now < consumer.reader.waitsUntil
+        for match in consumer.subscriptions.matching(name) where !consumer.subscriptions.isStarting(match.id) {
+            if cursor != nil || hasJustResumed || match.id.filter.exact != nil { return true }
+        }
+        return false
+    }
+
+    private func reportLoss(of delivery: PendingDelivery, to consumer: Consumer, _ turn: inout Turn) {
         let (name, partition) = (delivery.topic, delivery.partition)
         if let topic = context.topics[name]?.definition, topic.kind == .stream, topic.generation == partition.generation
         {
             let gap = Gap(partition: partition, from: delivery.offset, to: delivery.offset, reason: .lost)
             report(gap, in: name, to: consumer, &turn)
         }
-        // A message that is read again gets a new number, so the client could not recognize it as a duplicate.
-        let isExactlyOnce: Bool = consumer.subscriptions.matching(name).contains { $0.guarantee == .exactlyOnce }
-        if delivery.tag.isEmpty, !isExactlyOnce { consumer.reader.markUnread(from: delivery) }
+    }
+
+    /// A message that is read again gets a new number, so an exactly-once client could not recognize the duplicate.
+    private func canReadAgain(_ delivery: PendingDelivery, _ consumer: Consumer) -> Bool {
+        let matches = consumer.subscriptions.matching(delivery.topic)
+        return delivery.tag.isEmpty && !matches.contains { $0.guarantee == .exactlyOnce }
     }
 
     /// Whether a message has not been replicated to this node. False for memory topics and deleted topics.

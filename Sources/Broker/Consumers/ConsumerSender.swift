@@ -84,6 +84,7 @@ final class ConsumerSender {
             let item = loader.visibleForm(of: queued, to: consumer)
         else {
             if !delivery.tag.isEmpty, !delivery.wasSent { consumer.notify(.consumer(.withdrawn), &turn) }
+            loader.keepPositionIfDenied(delivery, of: consumer, &turn)
             saver.drop(delivery, of: consumer, &turn)
             return true
         }

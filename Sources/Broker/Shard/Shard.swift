@@ -119,7 +119,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, authorizer: authorizer, groupMembers: groupMembers, deadLetters: deadLetters)
         consumerHandler = ConsumerHandler(
             context: context, consumers: consumers, acknowledger: acknowledger, saver: saver,
-            memoryLimiter: memoryLimiter, consumerSender: consumerSender, sharing: sharing,
+            memoryLimiter: memoryLimiter, loader: loader, consumerSender: consumerSender, sharing: sharing,
             consumerLifecycle: consumerLifecycle, groupMembers: groupMembers)
         subscriptionLifecycle = SubscriptionLifecycle(
             context: context, topicWork: topicWork, authorizer: authorizer, monitoring: monitoring, feeds: feeds,
