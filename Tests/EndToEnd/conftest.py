@@ -10,6 +10,7 @@ import debian
 from cluster import BINARY, Cluster
 from javascript import Browser, Chromium
 from live import Live
+from relay import Relay
 from tokens import auth_flags, login_flags, token
 
 _numbers = itertools.count(1)
@@ -80,6 +81,20 @@ def fresh_three():
     """Three nodes for one test, which may stop and change them."""
     with Cluster(3) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def held_up():
+    """Three nodes, with a TCP relay in front of the first node's bus port (the port for data between nodes).
+
+    While the relay is on hold, the first node receives no data from its peers, but it can still send. Gossip continues,
+    so no node is considered dead."""
+    cluster = Cluster(3)
+    host, port = cluster[0].bus.split(":")
+    cluster[0].bus = f"127.0.0.2:{port}"
+    cluster[0].flags += ["--advertise", host]
+    with Relay((host, int(port)), ("127.0.0.2", int(port))) as relay, cluster:
+        yield cluster, relay
 
 
 @pytest.fixture(scope="session")

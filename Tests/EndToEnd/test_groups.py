@@ -9,7 +9,6 @@ import pytest
 
 from cluster import BINARY, Cluster, eventually, living
 from live import LIMIT, Gone, Refused
-from relay import Relay
 from test_cluster import subscribe_when_known
 from tokens import auth_flags, token
 
@@ -269,20 +268,6 @@ def test_a_stopping_node_lets_its_members_finish_their_jobs(publishing, connect_
         assert heir.data == ["later"]
         with pytest.raises(Gone):
             member.event()
-
-
-@pytest.fixture
-def held_up():
-    """Three nodes, with a TCP relay in front of the first node's bus port (the port for data between nodes).
-
-    While the relay is on hold, the first node receives no data from its peers, but it can still send. Gossip continues,
-    so no node is considered dead."""
-    cluster = Cluster(3)
-    host, port = cluster[0].bus.split(":")
-    cluster[0].bus = f"127.0.0.2:{port}"
-    cluster[0].flags += ["--advertise", host]
-    with Relay((host, int(port)), ("127.0.0.2", int(port))) as relay, cluster:
-        yield cluster, relay
 
 
 def is_undeliverable(answer):
