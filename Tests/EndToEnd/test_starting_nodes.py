@@ -33,10 +33,10 @@ def first_status(node, *request):
     raise AssertionError("the node serves no requests")
 
 
-def fill_registry(client):
+def fill_registry(client, method="create-topic"):
     """Gives a starting node so much to fetch that a request can arrive in the meantime."""
     for number in range(2_000):
-        client.send({"id": f"{number}", "method": "create-topic", "attributes": {"topicName": f"filler/{number}"}})
+        client.send({"id": f"{number}", "method": method, "attributes": {"topicName": f"filler/{number}"}})
     for _ in range(2_000):
         assert client.others.get(timeout=LIMIT)["ok"]
 
@@ -106,3 +106,30 @@ def test_a_node_with_a_full_disk_starts_although_its_peer_is_ahead(connect_clien
         assert "has not sent its topics in time" in starting.tail()
         assert starting.call("DELETE", "/api/v1/topics/old")[0] in (200, 204)
         eventually("the node has caught up", lambda: starting.call("GET", "/api/v1/topics/new")[0] == 200)
+
+
+def test_a_new_node_keeps_the_private_rows_of_a_table_with_a_reused_name(tmp_path, connect_client):
+    """The new node learns of the third generation from one peer, and only then of the second from the other."""
+    with Cluster(3, *auth_flags(tmp_path), token=token("root", roles=["admin"])) as cluster:
+        first, second, starting = cluster
+        starting.stop()
+        creator, remover = connect_client(first, EVE), connect_client(second, EVE)
+        remover.create("backlog")
+        for _ in range(40):
+            remover.publish("backlog", "x" * 900_000, ack="stored")
+        creator.create("pay")
+        cluster.await_equal_vectors()
+        for method in ("destroy-topic", "create-topic", "destroy-topic"):
+            remover.ask(method, topicName="pay")
+        connect_client(second, ANN).create("pay", kind="table")
+        cluster.await_equal_vectors()
+        connect_client(first, ANN).replicate("pay", "old", key="ann", readers={"users": ["ann"]})
+        # After this many more deletions, the first node copies the one of the first generation.
+        fill_registry(creator)
+        cluster.await_equal_vectors()
+        fill_registry(remover, "destroy-topic")
+        cluster.await_equal_vectors()
+        starting.start()
+        cluster.await_equal_vectors()
+        connect_client(starting, ANN).replicate("pay", "secret", key="ann")
+        assert connect_client(starting, EVE).history("pay") == []

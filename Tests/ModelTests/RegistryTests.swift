@@ -50,6 +50,20 @@ struct RegistryTests {
         }
     }
 
+    @Test("ends a generation before it switches to another, in any order of merging")
+    func risingGenerations() throws {
+        for seed in 1...500 as ClosedRange<UInt64> {
+            var random = RandomSource(seed: seed)
+            var registry = Registry()
+            for (change, stamp) in try Self.changes(&random, count: 12) {
+                guard let transition = registry.merge(change, stamp: stamp), let before = transition.before,
+                    before.generation != transition.after?.generation
+                else { continue }
+                #expect(registry.ended(change.name) >= before.generation, "seed \(seed)")
+            }
+        }
+    }
+
     @Test("is the same after a snapshot was sent to a new node")
     func snapshot() throws {
         for seed in 1...500 as ClosedRange<UInt64> {

@@ -264,9 +264,9 @@ package struct Sequencer: Sendable {
                 name, generation: generation, kind: kind, durability: durability, owner: owner,
                 groups: Array(groups.prefix(TopicDefinition.maximumGroups)), settings: settings),
             at: wall, into: &batch)
-        // If a deleted topic had the same name, write its deletion record again. Otherwise a peer that missed the
-        // deletion would acknowledge the new topic, but keep publishing to the old one. This record comes after the new
-        // topic's creation record, so that the peer always has a topic with this name.
+        // If a deleted topic had the same name, write its deletion record again. Otherwise an older build that
+        // missed the deletion would acknowledge the new topic, but keep publishing to the old one. This record comes
+        // after the new topic's creation record, so that the peer always has a topic with this name.
         let ended = registry.ended(name)
         if ended > 0 { _ = write(.destroyed(name, generation: ended), at: wall, into: &batch) }
         return created
@@ -326,8 +326,8 @@ package struct Sequencer: Sendable {
 
     /// Replaces a topic with an empty one that has the same owner, groups and settings. Returns the new definition.
     ///
-    /// This method writes two records. The first creates the new topic, which stays inactive. The second deletes the
-    /// old topic, and so activates the new one. Therefore no node ever finds that the topic is missing.
+    /// The record that creates the new topic also ends the old one, so no node ever finds that the topic is missing.
+    /// Older builds switch only when they get the second record, which deletes the old topic.
     ///
     /// - Parameter known: the definition that the caller used to check permissions. If the topic's permissions have
     ///   changed since then, the call is refused.
@@ -638,6 +638,7 @@ package struct Sequencer: Sendable {
     /// Suppose that a client keeps filling tables on node A and deleting them on node B. If node C receives only A's
     /// records, it runs out of memory. With the copies, A's records stay close to A's limits on their own.
     private mutating func restateDeletion(of topic: TopicGeneration, at wall: WallTime, into batch: inout [Sequenced]) {
+        var ended = topic.generation
         // No node may find the name of a replaced topic unused, so copy the new topic first. A dead-letter topic is the
         // exception: it must not arrive before the deletion of an earlier source (see `create`).
         if let next = registry.topic(topic.name), topic.name.deadLetterSource == nil {
@@ -648,8 +649,10 @@ package struct Sequencer: Sendable {
                     next.name, generation: next.generation, kind: next.kind, durability: next.durability,
                     owner: next.owner, groups: next.groups, settings: next.settings),
                 at: wall, into: &batch)
+            // An older build would go back to any generation in between whose creation arrives later.
+            ended = registry.ended(topic.name)
         }
-        _ = write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch)
+        _ = write(.destroyed(topic.name, generation: ended), at: wall, into: &batch)
     }
 
     /// Whether a peer's message is delivered on this node.

@@ -2,7 +2,8 @@
 /// reach the same state.
 ///
 /// A topic that is deleted and then created again gets a new generation number. Deleting a generation also deletes all
-/// earlier ones. Conflicts are resolved as follows:
+/// earlier ones, and so does creating one. So the current generation never decreases, in whatever order the records
+/// arrive. (A spare ``DeadLetterGeneration`` is the exception.) Conflicts are resolved as follows:
 /// - If two nodes create the topic concurrently, the creation with the lowest (time, origin) wins. It determines the
 ///   owner, kind, durability and initial settings.
 /// - If two nodes change the settings concurrently, the change with the highest (revision, time, origin) wins.
@@ -61,6 +62,13 @@ package struct TopicEntry: Equatable, Sendable {
     package init(name: TopicName, ended: UInt32 = 0) { self.init(name: name, ended: ended, generations: []) }
 
     init(name: TopicName, ended: UInt32, generations: [Generation]) {
+        var (ended, generations) = (ended, generations)
+        // A spare number can belong to an older source topic than a lower number, so it proves nothing.
+        let newest = generations.lastIndex { $0.creation != nil && !DeadLetterGeneration.isSpare($0.number, of: name) }
+        if let newest, generations[newest].number - 1 > ended {
+            ended = generations[newest].number - 1
+            generations.removeFirst(newest)
+        }
         let live = generations.first { $0.creation != nil && $0.settings != nil }?.definition(of: name)
         if let live, live.generation - 1 == ended {
             let compact = TopicEntry(live, lastChange: generations[0].change)

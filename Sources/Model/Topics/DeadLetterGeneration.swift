@@ -28,6 +28,11 @@ package enum DeadLetterGeneration {
         return max(lowest, source, UInt32(block))
     }
 
+    /// Whether a generation is a spare number of a dead-letter topic.
+    static func isSpare(_ generation: UInt32, of name: TopicName) -> Bool {
+        spares.contains(generation) && name.deadLetterSource != nil
+    }
+
     /// Returns the newest generation of the source topic whose messages can be in a dead-letter topic.
     ///
     /// - Parameter generation: the generation of the dead-letter topic.
