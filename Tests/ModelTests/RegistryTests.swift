@@ -130,6 +130,21 @@ struct RegistryTests {
         }
     }
 
+    @Test("decodes an entry that waits for the creation of many generations")
+    func manyGenerations() throws {
+        var entry = TopicEntry(name: try TopicName("a"))
+        let stamp = Stamp(time: .zero, origin: Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1)))
+        for generation in 1...1_100 as ClosedRange<UInt32> {
+            let change = TopicChange.changed(entry.name, generation: generation, revision: 1, settings: TopicSettings())
+            entry.merge(change, stamp: stamp)
+        }
+        var writer = ByteWriter()
+        entry.encode(into: &writer)
+        var reader = ByteReader(writer.bytes)
+        let decoded = try TopicEntry.decode(from: &reader)
+        #expect(decoded == entry)
+    }
+
     @Test("keeps a removed node removed, in any order of its records")
     func departures() {
         let (one, two) = (NodeID(rawValue: 1), NodeID(rawValue: 2))

@@ -12,7 +12,7 @@ extension TopicEntry {
         let name = try reader.topicName()
         let ended = try reader.generation()
         var generations: [Generation] = []
-        for _ in 0..<(try reader.count(upTo: 1_024)) {
+        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let generation = try Generation.decode(from: &reader)
             guard generation.number > generations.last?.number ?? ended else { throw .invalid("topic generation") }
             generations.append(generation)
