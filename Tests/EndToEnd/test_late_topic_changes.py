@@ -55,3 +55,18 @@ def test_a_consumer_keeps_its_position_without_access(guarded, connect_client, c
     owner.publish(topic, "last")
     for expected in ("unacknowledged", "waiting", "live", "last"):
         assert reader.process(1) == [expected]
+
+
+def test_an_exactly_once_consumer_is_told_what_it_loses(guarded, connect_client, consumer, topic):  # noqa: F811
+    owner, reader = connect_client(guarded, ANN), consumer(guarded, token=EVE)
+    owner.create(topic, permission=EVERYBODY)
+    reader.consume(topic, guarantee="exactly-once")
+    owner.publish(topic, "unconfirmed")
+    reader.event()
+    reader.ask("close-consumer")
+    owner.publish(topic, "waiting")
+    owner.ask("set-topic-permission", topicName=topic, permission=OWNER_ONLY)
+    reader = consumer(guarded, token=EVE)
+    assert reader.event()["type"] == "gap"
+    owner.ask("set-topic-permission", topicName=topic, permission=EVERYBODY)
+    assert reader.event()["data"] == "waiting"
