@@ -282,7 +282,11 @@ extension Replication {
             items.append(.snapshot(.schedule(entry.snapshotChange(id: id)), entry.stamp))
         }
         items += registry.purges.map { LaneItem.snapshot(.purge($0), .snapshotDeletion) }
-        for entry in registry.sortedEntries {
+        // Dead-letter topics go last. Otherwise, the readers of a deleted topic could see its successor's dead letters.
+        let entries = registry.sortedEntries
+        let sources: [TopicEntry] = entries.filter { $0.name.deadLetterSource == nil }
+        let deadLetters: [TopicEntry] = entries.filter { $0.name.deadLetterSource != nil }
+        for entry in sources + deadLetters {
             for (change, stamp) in entry.snapshotChanges { items.append(.snapshot(.topic(change), stamp)) }
         }
         return items
