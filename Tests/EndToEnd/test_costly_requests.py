@@ -13,7 +13,7 @@ from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
 from live import Gone, Refused, connect
 from loop_probes import PONG, loop_cpu_seconds
-from tokens import token
+from tokens import auth_flags, token
 from wire import Wire, masked
 
 # Two cases that should need the same CPU time may differ by this factor.
@@ -411,3 +411,24 @@ def test_a_duplicate_costs_no_more_than_a_new_message_while_many_replies_wait(mo
         duplicates = loop_cpu_seconds(node, lambda: publish(first, 90, messageId="same"))
         # There are fewer duplicates, but on a busy machine all other replies can time out meanwhile.
         assert duplicates < TOLERANCE * new
+
+
+def cost_of_refusals(node, client, names):
+    """The CPU time for subscribing to topics that the node refuses."""
+
+    def subscribe():
+        client.send({"id": "refused", "method": "subscribe", "attributes": {"topicName": names}})
+        assert not any(client.other()["ok"] for _ in names)
+
+    return cpu_seconds(node, subscribe)
+
+
+def test_escaped_names_are_as_cheap_as_others_with_pusher_apps(tmp_path, connect_client):
+    apps = "pusher:\n  1: {key: a, secret: b}\n  2: {key: c, secret: d}\n"
+    with Cluster(1, *auth_flags(tmp_path, apps), token=token("root", roles=["admin"])) as cluster:
+        client = connect_client(cluster[0], token("eve", roles=["user"]))
+        plain, escaped = (
+            cost_of_refusals(cluster[0], client, [f"pusher/1/{level * 28}{number}" for number in range(3_000)])
+            for level in ("a-CC-81/", "a%CC%81/")
+        )
+        assert escaped < TOLERANCE * plain

@@ -11,6 +11,8 @@ package struct TopicReservation: Equatable, Sendable {
     /// them.
     let channelPermission: PermissionMask
     private let prefix: String
+    /// Whether escaping leaves the prefix as it is. If so, names need not be unescaped, which is slow.
+    private let isPrefixPlain: Bool
     private let includesDeeperLevels: Bool
 
     /// - Parameter includesDeeperLevels: whether to also reserve names that contain slashes after the prefix.
@@ -18,13 +20,16 @@ package struct TopicReservation: Equatable, Sendable {
         prefix: String, includesDeeperLevels: Bool, owner: String, channelPermission: PermissionMask = .standard
     ) {
         self.prefix = prefix
+        isPrefixPlain = prefix.utf8.allSatisfy { (byte: UInt8) in
+            byte >= 0x20 && byte < 0x7F && !",+#%".utf8.contains(byte)
+        }
         self.includesDeeperLevels = includesDeeperLevels
         self.owner = owner
         self.channelPermission = channelPermission
     }
 
     func covers(_ name: TopicName) -> Bool {
-        let text = name.unescaped.utf8
+        let text = (isPrefixPlain ? name.text : name.unescaped).utf8
         return text.starts(with: prefix.utf8)
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }

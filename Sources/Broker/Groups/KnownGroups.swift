@@ -6,6 +6,7 @@ struct KnownGroups {
     private var groups: [GroupKey: KnownGroup] = [:]
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
     private var countsOfUsers: [String: Int] = [:]
+    private var countsOfUsersInTopics: [TopicName: [String: Int]] = [:]
     /// How many records from `$groups` have been merged so far.
     var recordCount: UInt64 = 0
 
@@ -19,8 +20,8 @@ struct KnownGroups {
             let before = groups[key]
             groups[key] = newValue
             if before?.record.user != newValue?.record.user {
-                if let user = before?.record.user { count(-1, of: user) }
-                if let user = newValue?.record.user { count(1, of: user) }
+                if let user = before?.record.user { count(-1, of: user, in: key.topic) }
+                if let user = newValue?.record.user { count(1, of: user, in: key.topic) }
             }
             if before == nil, newValue != nil { keysOfTopics[key.topic, default: []].insert(key) }
             if before != nil, newValue == nil {
@@ -36,11 +37,8 @@ struct KnownGroups {
     /// The number of groups that a user has created, in all topics.
     func count(of user: String) -> Int { countsOfUsers[user] ?? 0 }
 
-    /// The number of groups that a user has created in one topic. The cost grows with the number of groups in the
-    /// topic.
-    func count(of user: String, in topic: TopicName) -> Int {
-        keys(of: topic).count { groups[$0]?.record.user == user }
-    }
+    /// The number of groups that a user has created in one topic.
+    func count(of user: String, in topic: TopicName) -> Int { countsOfUsersInTopics[topic]?[user] ?? 0 }
 
     /// Whether there is room for a group that another node has created. This check allows more groups than the
     /// configured limit, because during a network partition each side can create groups up to that limit.
@@ -85,8 +83,11 @@ struct KnownGroups {
     /// `hasRoom` lets some users exceed it.
     private static var reserve: Int { 4 }
 
-    private mutating func count(_ change: Int, of user: String) {
+    private mutating func count(_ change: Int, of user: String, in topic: TopicName) {
         let count = countsOfUsers[user, default: 0] + change
         countsOfUsers[user] = count > 0 ? count : nil
+        let inTopic: Int = self.count(of: user, in: topic) + change
+        countsOfUsersInTopics[topic, default: [:]][user] = inTopic > 0 ? inTopic : nil
+        if countsOfUsersInTopics[topic]?.isEmpty == true { countsOfUsersInTopics[topic] = nil }
     }
 }

@@ -63,11 +63,10 @@ final class QueueGroupHandler {
         if let refusal = authorizer.memberRefusal(sessionIndex, topic, acknowledges: options.acknowledges) {
             return refusal
         }
-        if options.acknowledges, let refusal = limitRefusal(of: GroupKey(name, options), in: topic, sessionIndex) {
-            return refusal
-        }
+        let key = GroupKey(name, options)
+        if options.acknowledges, let refusal = limitRefusal(of: key, in: topic, sessionIndex) { return refusal }
         let user = context.sessions[sessionIndex].principal.user
-        if let refusal = groupMembers.memberships.limitRefusal(of: GroupKey(name, options), to: user) { return refusal }
+        if let refusal = groupMembers.memberships.limitRefusal(of: key, to: user) { return refusal }
         let announced = context.announcedCount(for: user)
         return groupMembers.refusal(name, context.sessions[sessionIndex].connection, announced: announced)
     }
