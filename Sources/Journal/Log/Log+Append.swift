@@ -232,9 +232,6 @@ extension Log {
     /// Drops the oldest message from a memory topic's ring buffer.
     mutating func dropFromRing(_ key: TopicGeneration) {
         guard let owner = topics[key]?.ring?.owner else { return }
-        if registry.topic(key.name)?.durability == .disk {
-            return ringUsage.subtract(topics[key]?.dropFromRingKeepingDisk() ?? 0, owner: owner)
-        }
         var dropped = DeadBytes()
         if let cost = topics[key]?.dropFromRing(into: &dropped) { ringUsage.subtract(cost, owner: owner) }
         markDead(dropped)

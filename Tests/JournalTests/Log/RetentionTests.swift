@@ -324,6 +324,24 @@ struct RetentionTests {
         #expect(try log.follow().sequences == [onDisk.sequence])
     }
 
+    @Test(
+        "applies the ring limits of a losing memory topic only to the messages in memory",
+        arguments: [true, false], [true, false])
+    mutating func losingRing(knowsWinner: Bool, isSharedLimit: Bool) throws {
+        var settings = LogSettings.small
+        if isSharedLimit { settings.ringsBytes = 2_000 } else { settings.ringMessages = 2 }
+        var log = try Log.open(storage, settings: settings).log
+        try log.store([author.creation(durability: .memory, time: 2)])
+        if knowsWinner { try log.store([author.creation(origin: .second)]) }
+        let onDisk = [author.message(.third), author.message(.third), author.message(.third)]
+        try log.store(onDisk)
+        for _ in 0..<20 { try log.store([author.message(isOfMemory: true)]) }
+        let kept = try log.follow().sequences
+        #expect(Array(kept.prefix(3)) == onDisk.map(\.sequence))
+        #expect(kept.last == author.sequence)
+        #expect(log.memoryBytes <= 2_000)
+    }
+
     @Test("tells a query which messages are only in memory after a topic has moved to disk")
     mutating func surveyAfterMemory() throws {
         var log = try Log.open(storage, settings: .small).log

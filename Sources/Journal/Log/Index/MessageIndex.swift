@@ -129,10 +129,15 @@ package struct MessageIndex: Sendable {
         else { return (false, 0) }
         extras.value.ring!.append(sequenced.record, sequence: sequenced.sequence)
         var change = RecordBuffer.cost(of: sequenced.record)
-        while count > messages || ring!.bytes > bytes, count > 1 {
-            change -= dropFirstArrived(into: &dropped)
+        while isRingOver(messages: messages, bytes: bytes) {
+            change -= dropFromRing(into: &dropped)
         }
         return (true, change)
+    }
+
+    private func isRingOver(messages: Int, bytes: Int) -> Bool {
+        guard let ring, ring.count > 1 else { return false }
+        return ring.count > messages || ring.bytes > bytes
     }
 
     /// Whether any of the topic's messages is on disk. This can be slow, because it may have to check every message.
@@ -152,28 +157,27 @@ package struct MessageIndex: Sendable {
         return cost
     }
 
-    /// Drops the oldest message in the ring buffer. If the topic has even older messages on disk, drops those too.
-    /// Returns the number of bytes freed in the ring buffer.
+    /// Drops the oldest message in the ring buffer, and returns the number of bytes freed there.
+    ///
+    /// A merged topic can have messages on disk too. They stay, because the disk topic may win the merge. The exception
+    /// is an earlier message in the same partition: its writer has moved on to a memory topic, so its topic has lost.
     mutating func dropFromRing(into dropped: inout DeadBytes) -> Int {
-        guard let oldest = ring?.oldest else { return 0 }
-        while let number = firstArrived(), partitions[number][0].sequence <= oldest {
-            let cost = dropFirstArrived(into: &dropped)
-            if cost > 0 { return cost }
+        guard ring?.oldest != nil else { return 0 }
+        let (sequence, cost) = extras.value.ring!.removeFirst()
+        // The retention of a disk topic may have removed the message from the index already.
+        guard let number = partitionNumber(holding: sequence) else { return cost }
+        while true {
+            let entry = partitions.update(at: number) { $0.removeFirst() }
+            forget(entry)
+            dropped.add(entry)
+            if entry.sequence == sequence { return cost }
         }
-        // The oldest message is still in the ring buffer, but no longer in the index. This happens if a memory topic
-        // became a disk topic, and retention then dropped the message.
-        return extras.value.ring!.removeFirst().cost
     }
 
-    /// Drops the oldest message from the in-memory ring buffer, and returns the number of bytes freed. Messages on disk
-    /// are kept. Use this for a topic that was changed from a memory topic to a disk topic.
-    mutating func dropFromRingKeepingDisk() -> Int {
-        guard ring?.oldest != nil, let (sequence, cost) = extras.value.ring?.removeFirst() else { return 0 }
-        for number in partitions.indices {
-            guard let index = partitions[number].index(of: sequence) else { continue }
-            for entry in partitions[number].remove(at: [index]) { forget(entry) }
-        }
-        return cost
+    /// The partition that holds the message with this local sequence number. Fastest for the oldest message.
+    private func partitionNumber(holding sequence: UInt64) -> Int? {
+        if let number = firstArrived(), partitions[number][0].sequence == sequence { return number }
+        return partitions.indices.first { partitions[$0].index(of: sequence) != nil }
     }
 
     /// Adds a message to the index after it was appended to the log. Returns false if it is already in the index.
