@@ -40,6 +40,37 @@ struct TableTests {
         }
     }
 
+    @Test(
+        "keeps its rows while the node knows only a stream that loses the merge",
+        arguments: [TopicDefinition.Durability.disk, .memory],
+        [Retention(messages: 1), Retention(bytes: 1), Retention(seconds: 1)])
+    mutating func losingStream(durability: TopicDefinition.Durability, retention: Retention) throws {
+        var log = try Log.open(storage).log
+        let isOfMemory = durability == .memory
+        try log.store([author.creation(origin: .third, durability: durability, retention: retention, time: 2)])
+        // The writer of the rows also knew only the stream at first.
+        try log.store([author.message(time: 400, isOfMemory: isOfMemory)])
+        try log.store([author.row("a", 1, time: 500, payload: "1"), author.row("b", 1, time: 500, payload: "2")])
+        try log.store([author.message(.third, time: 600, isOfMemory: isOfMemory)])
+        try log.store([author.message(.third, time: 1_900, isOfMemory: isOfMemory, payload: "3")])
+        #expect(payloads(try log.follow()) == ["1", "2", "3"])
+        try log.close()
+        log = try Log.open(storage).log
+        _ = try log.compact(at: .at(9_000))
+        try log.store([author.creation(origin: .second, kind: .table)])
+        let kept = payloads(try log.follow())
+        #expect(Array(kept.prefix(2)) == ["1", "2"])
+    }
+
+    @Test("does not shield the messages of a stream that wins the merge from retention")
+    mutating func winningStream() throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(origin: .second, retention: Retention(messages: 1))])
+        try log.store([author.creation(kind: .table, time: 2), author.row("a", 1, payload: "1")])
+        try log.store([author.message(payload: "2"), author.message(payload: "3")])
+        #expect(payloads(try log.follow()) == ["3"])
+    }
+
     @Test("expands a cursor entry that covers several processes, so that later versions are still shown")
     mutating func completeRuns() throws {
         var log = try table()

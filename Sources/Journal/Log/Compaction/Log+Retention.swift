@@ -47,7 +47,8 @@ extension Log {
             return shortenRing(at: index, to: retention, oldest: oldest)
         }
         topics[key]?.dropOldest { topic, entry in
-            retention.isExceeded(byMessages: topic.count, bytes: topic.bytes) || entry.time.wall.milliseconds < oldest
+            retention.isExceeded(byMessages: topic.streamCount, bytes: topic.streamBytes)
+                || entry.time.wall.milliseconds < oldest
         } onDrop: {
             dropped.add($0)
         }
@@ -57,12 +58,12 @@ extension Log {
     private mutating func shortenRing(at index: Int, to retention: Retention, oldest: Int64) {
         func isExcessive(_ topic: MessageIndex) -> Bool {
             guard let ring = topic.ring, ring.count > 0 else { return false }
-            return retention.isExceeded(byMessages: topic.count, bytes: topic.bytes)
+            return retention.isExceeded(byMessages: topic.streamCount, bytes: topic.streamBytes)
                 || ring[0].record.time.wall.milliseconds < oldest
         }
         var dropped = DeadBytes()
         let owner = topics[valueAt: index].ring?.owner ?? ""
-        while isExcessive(topics[valueAt: index]), topics[valueAt: index].count > 0 {
+        while isExcessive(topics[valueAt: index]), topics[valueAt: index].streamCount > 0 {
             ringUsage.subtract(topics[valueAt: index].dropFirstArrived(into: &dropped), owner: owner)
         }
         markDead(dropped)

@@ -36,7 +36,11 @@ package struct Entry: Sendable {
         static let superseded: Flags = [.hiddenFromHistory, .hiddenFromSubscribers, Flags(rawValue: 32)]
         /// The message takes much more space in memory than on disk, because it has many short headers or readers.
         static let expandsInMemory = Flags(rawValue: 64)
+        /// The message is a version of a table row, and is stored on disk.
+        static let row = Flags(rawValue: 128)
     }
+
+    var isRow: Bool { flags.contains(.row) }
 
     /// Whether the message counts towards the `liveBytes` of a segment.
     var countsAsLive: Bool { segment > 0 && flags.isDisjoint(with: [.expired, .damaged]) }
@@ -69,6 +73,7 @@ extension Entry {
         // deleted row's last value), because it is never written to disk.
         let decodedSize = record.payloadCount - (message.formerPayload?.count ?? 0)
         if segment > 0, decodedSize > 2 * size + Self.uncountedBytes { flags = .expandsInMemory }
+        if segment > 0, message.row != nil, message.key != nil { flags.insert(.row) }
     }
 }
 

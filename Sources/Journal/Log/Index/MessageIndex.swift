@@ -18,6 +18,9 @@ package struct MessageIndex: Sendable {
         var numbers: [Partition: Int] = [:]
         var duplicates = DuplicateIndex()
         var rows = RowIndex()
+        /// The number and the total payload size of the retained row versions.
+        var rowCount = 0
+        var rowBytes: UInt64 = 0
         var expiring = 0
         var ring: RecordBuffer?
     }
@@ -30,6 +33,11 @@ package struct MessageIndex: Sendable {
     var duplicates: DuplicateIndex { extras.value.duplicates }
     /// The newest version of each row, if the topic is a table.
     var rows: RowIndex { extras.value.rows }
+    /// The number of messages that count towards retention. Rows do not count, or the rows of a table that has lost a
+    /// merge would displace the stream's messages for ever.
+    var streamCount: Int { count - extras.value.rowCount }
+    /// The total payload size of the messages that count towards retention.
+    var streamBytes: UInt64 { bytes - min(bytes, extras.value.rowBytes) }
     /// The number of messages that have a time to live and are not marked as expired yet.
     var expiring: Int { extras.value.expiring }
     /// The records of a memory topic; nil for a topic on disk.
@@ -238,6 +246,7 @@ package struct MessageIndex: Sendable {
         count += 1
         bytes += UInt64(entry.payloadSize)
         if message.expiry != nil { extras.value.expiring += 1 }
+        if entry.isRow { addRows(1, bytes: UInt64(entry.payloadSize)) }
         if let key = message.key, let head = RowHead(record) {
             // Do not check a table row for duplicates. If a row has several versions, their revision numbers decide
             // which one is visible.
@@ -256,6 +265,11 @@ package struct MessageIndex: Sendable {
             [partitions] in partitions[$0.partition].index(of: $0.sequence) != nil
         }
         apply(updates)
+    }
+
+    private mutating func addRows(_ count: Int, bytes: UInt64) {
+        extras.value.rowCount += count
+        extras.value.rowBytes += bytes
     }
 
     mutating func restore(_ partition: PartitionIndex) {
@@ -380,7 +394,7 @@ package struct MessageIndex: Sendable {
     }
 
     /// Drops messages, oldest first, while `isExcessive` returns true. Messages with the same time are ordered by
-    /// origin.
+    /// origin. Skips partitions that hold only rows.
     package mutating func dropOldest(while isExcessive: (MessageIndex, Entry) -> Bool, onDrop: (Entry) -> Void) {
         while let number = oldestPartition(), isExcessive(self, partitions[number][0]) {
             let entry = partitions[number].removeFirst()
@@ -390,11 +404,11 @@ package struct MessageIndex: Sendable {
     }
 
     /// Returns the number of the partition that holds the oldest message; nil if there are no messages. "Oldest" means
-    /// the first to arrive at this node.
+    /// the first to arrive at this node. Skips partitions that hold only rows.
     private func firstArrived() -> Int? {
-        if partitions.count == 1 { return count > 0 ? 0 : nil }
+        if partitions.count == 1 { return streamCount > 0 ? 0 : nil }
         var first: Int?
-        for number in partitions.indices where !partitions[number].isEmpty {
+        for number in partitions.indices where partitions[number].hasStreamMessages {
             if let known = first, partitions[known][0].sequence <= partitions[number][0].sequence { continue }
             first = number
         }
@@ -404,14 +418,18 @@ package struct MessageIndex: Sendable {
     private mutating func forget(_ entry: Entry) {
         count -= 1
         bytes -= min(bytes, UInt64(entry.payloadSize))
+        if entry.isRow {
+            extras.value.rowCount -= 1
+            extras.value.rowBytes -= UInt64(entry.payloadSize)
+        }
         if entry.expiry != .max, !entry.flags.contains(.expired) { extras.value.expiring -= 1 }
         if entry.flags.contains(.hasCopies) { apply(extras.value.duplicates.markGone(entry.sequence, window: window)) }
     }
 
     private func oldestPartition() -> Int? {
-        if partitions.count == 1 { return count > 0 ? 0 : nil }
+        if partitions.count == 1 { return streamCount > 0 ? 0 : nil }
         var oldest: Int?
-        for (number, partition) in partitions.enumerated() where !partition.isEmpty {
+        for (number, partition) in partitions.enumerated() where partition.hasStreamMessages {
             guard let current = oldest else {
                 oldest = number
                 continue
@@ -535,7 +553,10 @@ extension MessageIndex {
     package init(from reader: inout ByteReader, empty: MessageIndex) throws(FormatError) {
         self = empty
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            restore(try PartitionIndex(from: &reader))
+            var partition = try PartitionIndex(from: &reader)
+            let found = partition.recountRows()
+            if found.count > 0 { addRows(found.count, bytes: found.bytes) }
+            restore(partition)
         }
         count = try reader.count(upTo: .max)
         bytes = try reader.ordinal()

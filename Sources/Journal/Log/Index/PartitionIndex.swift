@@ -4,6 +4,8 @@ import Model
 /// messages are in ascending order by offset, by local sequence number and by time.
 struct PartitionIndex: Sendable {
     let partition: Partition
+    /// How many of the entries are table rows. It has 32 bits, to fit into the padding after `partition`.
+    private var rowCount: UInt32 = 0
     /// The last known offset, even if its message is no longer retained.
     private(set) var head: UInt64
     private(set) var lastTime: HybridTime
@@ -26,6 +28,11 @@ struct PartitionIndex: Sendable {
 
     var count: Int { storage.count }
     var isEmpty: Bool { count == 0 }
+    /// Whether any entry is not a table row. Retention applies only to such partitions.
+    ///
+    /// A stream has rows if another node created a table with the same name. That table may still win the merge, so its
+    /// rows must stay. But if their writer has moved on to stream messages, the table has lost, and the rows may go.
+    var hasStreamMessages: Bool { count > Int(rowCount) }
     /// The approximate memory used by the entries, in bytes.
     var byteCount: Int { storage.byteCount }
 
@@ -55,6 +62,7 @@ struct PartitionIndex: Sendable {
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
+        if entry.isRow { rowCount += 1 }
         head = max(head, entry.offset)
         lastTime = max(lastTime, entry.time)
         lastSequence = entry.sequence
@@ -86,7 +94,23 @@ struct PartitionIndex: Sendable {
             next += 1
         }
         storage = merged
+        for entry in taken where entry.isRow { rowCount += 1 }
         return taken
+    }
+
+    /// Counts the rows after the entries were decoded. Returns their number and their total payload size.
+    mutating func recountRows() -> (count: Int, bytes: UInt64) {
+        let flag = UInt64(Entry.Flags.row.rawValue)
+        let candidates = storage.indices { $0.bounds(ofColumn: Entry.Column.flags).upperBound >= flag }
+        var bytes: UInt64 = 0
+        rowCount = 0
+        for index in candidates {
+            let entry = storage[index]
+            guard entry.isRow else { continue }
+            rowCount += 1
+            bytes += UInt64(entry.payloadSize)
+        }
+        return (Int(rowCount), bytes)
     }
 
     /// Removes an offset from `lost`, and splits its range if necessary.
@@ -114,6 +138,7 @@ struct PartitionIndex: Sendable {
 
     mutating func removeFirst() -> Entry {
         let entry = storage.removeFirst()
+        if entry.isRow { rowCount -= 1 }
         droppedThrough = max(droppedThrough, entry.offset)
         droppedSequence = entry.sequence
         if let range = lost.first, range.upperBound <= droppedThrough { lost.removeFirst() }
@@ -131,6 +156,7 @@ struct PartitionIndex: Sendable {
         let leading = indices.indices.first { indices[$0] != $0 || removed[$0].offset > firstLost } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
+        for entry in removed.dropFirst(leading) where entry.isRow { rowCount -= 1 }
         return removed
     }
 
@@ -171,15 +197,20 @@ struct PartitionIndex: Sendable {
         }
     }
 
+    /// Whether history shows every entry whose flags are in this range.
+    private static func hidesNothing(flags: ClosedRange<UInt64>) -> Bool {
+        let row = UInt64(Entry.Flags.row.rawValue)
+        return flags.upperBound <= UInt64(Entry.Flags.hasCopies.rawValue) || flags == row...row
+    }
+
     /// Counts the entries in `range` that history shows: those that are not expired, hidden or damaged.
     func countShown(in range: Range<Int>, at now: WallTime) -> Int {
         let time = Entry.column(ofExpiry: now.milliseconds)
         return storage.countMatches(
             in: range,
             allMatch: { block in
-                // Count the whole block if no entry has expired and no entry has a flag other than `hasCopies`. One
-                // comparison is enough to check the flags, because `hasCopies` is the lowest bit.
-                block.bounds(ofColumn: Entry.Column.flags).upperBound <= UInt64(Entry.Flags.hasCopies.rawValue)
+                // Count the whole block if no entry is hidden or has expired.
+                Self.hidesNothing(flags: block.bounds(ofColumn: Entry.Column.flags))
                     && block.bounds(ofColumn: Entry.Column.expiry).lowerBound > time
             },
             matches: { entry in
