@@ -12,6 +12,7 @@ final class ConsumerLifecycle {
     private let loader: ConsumerLoader
     private let consumerSender: ConsumerSender
     private let sharing: SharingHandler
+    private let closedConsumers: ClosedConsumers
     /// The stored states of the consumers that are resuming with an expiry of 0. The directory has already deleted such
     /// a state, and gets it back if the node is too overloaded to resume the consumer.
     private var deletedSnapshots: [ConsumerID: ConsumerSnapshot] = [:]
@@ -19,7 +20,7 @@ final class ConsumerLifecycle {
     init(
         context: ShardContext, consumers: Consumers, authorizer: Authorizer, monitoring: MonitoringHandler,
         validator: PublishValidator, saver: ConsumerSaver, memoryLimiter: GroupMemoryLimiter, loader: ConsumerLoader,
-        consumerSender: ConsumerSender, sharing: SharingHandler
+        consumerSender: ConsumerSender, sharing: SharingHandler, closedConsumers: ClosedConsumers
     ) {
         self.context = context
         self.consumers = consumers
@@ -31,6 +32,7 @@ final class ConsumerLifecycle {
         self.loader = loader
         self.consumerSender = consumerSender
         self.sharing = sharing
+        self.closedConsumers = closedConsumers
     }
 
     // MARK: Opening
@@ -165,7 +167,7 @@ final class ConsumerLifecycle {
             let pending = (consumer.saves?.value.requests ?? []) + consumer.steps.compactMap(\.request)
             refuse(consumer.openRequest.map { [$0] } ?? pending, of: consumer, because: refusal, &turn)
         }
-        for id in Array(consumer.subscriptions.ids) { removeSubscription(id, of: consumer, &turn) }
+        closedConsumers.removeSubscriptions(of: consumer, &turn)
         consumer.reader.stop(&context.topics)
         consumer.steps = []
         for deadline in ConsumerDeadline.allCases { turn.cancel(.consumer(consumer.id, deadline)) }
@@ -359,6 +361,7 @@ final class ConsumerLifecycle {
         if subscription.id.group == nil {
             consumers.add(subscription.id.filter, of: consumer)
             holdInterest(in: subscription.id.filter, for: consumer, &turn)
+            closedConsumers.removeNextFilter(&turn)
         } else {
             sharing.announceMembership(subscription.id, of: consumer, &turn)
         }
@@ -455,15 +458,21 @@ final class ConsumerLifecycle {
     /// Starts the pending subscriptions of a closing consumer, so that they are saved with the consumer. A subscription
     /// can still be pending if the client subscribed and then disconnected without waiting for the reply.
     ///
-    /// To keep the event loop responsive, this method checks at most `namesPerTurn` topic names. It starts nothing
-    /// while the node has no memory for new subscriptions.
+    /// To keep the event loop responsive, all closing consumers share ``ClosedConsumers/nameBudget``. This method
+    /// starts nothing once that is used up, or while the node has no memory for new subscriptions.
     private func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
-        guard !consumer.steps.isEmpty, context.hasMemory(Session.subscriptionBytes) else { return }
-        var budget = context.settings.topics.namesPerTurn
-        for step in consumer.steps where budget > 0 {
-            if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }
+        guard consumer.isDurable, !consumer.steps.isEmpty, context.hasMemory(Session.subscriptionBytes) else { return }
+        for step in consumer.steps {
+            let budget: Int = closedConsumers.nameBudget
+            guard budget > 0 else { return }
+            if case .awaitAdmission(let id, _) = step {
+                consumer.subscriptions.markStarted(id)
+                closedConsumers.charge(names: 1, &turn)
+            }
             guard case .scan(let filter, .start, let last) = step else { continue }
-            budget -= scan(filter, .start, after: last, limit: budget, consumer, &turn)
+            let count: Int = scan(filter, .start, after: last, limit: budget, consumer, &turn)
+            // A scan takes time even if it finds no names, especially if the filter has many levels.
+            closedConsumers.charge(names: count + 1 + filter.memorySize / 64, &turn)
         }
     }
 

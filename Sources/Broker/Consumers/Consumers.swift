@@ -7,6 +7,7 @@ import Model
 package final class Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
+    /// Can still contain the ids of ``ClosedConsumers``.
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
     /// The number of consumers that use each filter. These numbers could be computed from `ofFilters`, but that would
     /// be slower, because the tree sorts its entries during iteration.
@@ -77,9 +78,14 @@ package final class Consumers {
     }
 
     package func remove(_ filter: TopicFilter, of consumer: Consumer) {
-        ofFilters.edit(filter) { $0.remove(consumer.id) }
+        remove(filter, of: consumer.id, key: consumer.key)
+    }
+
+    /// Removes a filter of a consumer that may have closed already.
+    func remove(_ filter: TopicFilter, of id: ConsumerID, key: ConsumerKey) {
+        ofFilters.edit(filter) { $0.remove(id) }
         noteChange()
-        shapes.remove(filter, of: consumer.key)
+        shapes.remove(filter, of: key)
         filterCount -= 1
         if filter.exact == nil { wildcardCount -= 1 }
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }

@@ -50,6 +50,8 @@ enum Deadline: Hashable {
     case parsedPage
     /// It is time to remove more feeds of ``ClosedSessions``.
     case closedSessions
+    /// It is time for the next round of ``ClosedConsumers``.
+    case closedConsumers
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
     /// See ``TopicConfirmations``.
     case topicConfirmations

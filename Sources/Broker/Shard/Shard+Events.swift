@@ -76,14 +76,15 @@ extension Shard {
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
     /// Runs the next round of cleanup for closed sessions now, instead of in a later iteration of the event loop. Each
-    /// round removes some of their feeds (the delivery state for each topic).
+    /// round removes some of their feeds (the delivery state for each topic), and some filters of their consumers.
     ///
     /// - Returns: false if there was nothing to clean up.
     package func freeClosedFeeds(into effects: inout [ShardEffect]) -> Bool {
-        guard !closedSessions.isEmpty else { return false }
+        guard !closedSessions.isEmpty || !closedConsumers.isEmpty else { return false }
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         closedSessions.roundIsDue(&turn)
+        closedConsumers.roundIsDue(&turn)
         return true
     }
 
@@ -191,6 +192,7 @@ extension Shard {
             case .postponedFeeds: catchUp.resumePostponedFeeds(&turn)
             case .parsedPage: catchUp.dropParsedPage()
             case .closedSessions: closedSessions.roundIsDue(&turn)
+            case .closedConsumers: closedConsumers.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .instructions: sessionHandler.instructionsAreDue(&turn)

@@ -18,6 +18,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let feeds: Feeds
     let catchUp: CatchUp
     let closedSessions: ClosedSessions
+    let closedConsumers: ClosedConsumers
     let history: HistoryHandler
     let retained: RetainedHandler
     let numbering: NumberingHandler
@@ -91,6 +92,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         feeds = Feeds(context: context, authorizer: authorizer)
         catchUp = CatchUp(context: context, reads: reads, monitoring: monitoring, feeds: feeds)
         closedSessions = ClosedSessions(context: context, feeds: feeds)
+        closedConsumers = ClosedConsumers(context: context, consumers: consumers)
         history = HistoryHandler(context: context, authorizer: authorizer, reads: reads)
         retained = RetainedHandler(context: context, authorizer: authorizer, reads: reads)
         numbering = NumberingHandler(context: context, authorizer: authorizer, reads: reads)
@@ -112,7 +114,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         consumerLifecycle = ConsumerLifecycle(
             context: context, consumers: consumers, authorizer: authorizer, monitoring: monitoring,
             validator: validator, saver: saver, memoryLimiter: memoryLimiter, loader: loader,
-            consumerSender: consumerSender, sharing: sharing)
+            consumerSender: consumerSender, sharing: sharing, closedConsumers: closedConsumers)
         groupMembers = GroupMemberHandler(context: context, monitoring: monitoring, sharing: sharing)
         let deadLetters = DeadLetterWriter(context: context)
         groups = QueueGroupHandler(

@@ -1,0 +1,91 @@
+import DequeModule
+import Model
+
+/// Limits the work that closing consumers cause in one iteration of the event loop.
+///
+/// A consumer can have thousands of filters, and thousands of consumers can close at once. So all of them share the
+/// limits of one *round*, and the remaining filters are removed in later rounds. Until then, those filters deliver
+/// nothing, because ``Consumers`` no longer knows their consumer.
+final class ClosedConsumers {
+    /// How many filters are removed before the event loop serves its sockets again.
+    private static let filtersPerRound = 256
+
+    private struct Entry {
+        let id: ConsumerID
+        let key: ConsumerKey
+        let subscriptions: ConsumerSubscriptions
+        /// The filters that are not removed yet; never empty.
+        var filters: [TopicFilter]
+    }
+
+    private let context: ShardContext
+    private let consumers: Consumers
+    /// The closed consumers that still have filters, oldest first. See ``removeNextFilter(_:)`` for its bound.
+    private var queue = Deque<Entry>()
+    private var filterBudget: Int = ClosedConsumers.filtersPerRound
+    /// How many more topic names may be checked in this round to start the pending subscriptions of closing consumers.
+    private(set) var nameBudget: Int
+    private var isRoundScheduled = false
+
+    init(context: ShardContext, consumers: Consumers) {
+        self.context = context
+        self.consumers = consumers
+        nameBudget = context.settings.topics.namesPerTurn
+    }
+
+    /// Whether no closed consumer has filters.
+    var isEmpty: Bool { queue.isEmpty }
+
+    /// Subtracts from ``nameBudget`` until the next round.
+    func charge(names count: Int, _ turn: inout Turn) {
+        nameBudget -= count
+        scheduleRound(&turn)
+    }
+
+    /// Ends all subscriptions of a closing consumer. It leaves its groups at once, so that they stop assigning to it.
+    func removeSubscriptions(of consumer: Consumer, _ turn: inout Turn) {
+        let subscriptions: ConsumerSubscriptions = consumer.subscriptions
+        guard subscriptions.count > 0 else { return }
+        consumer.subscriptions = ConsumerSubscriptions()
+        for membership in subscriptions.memberships.values { consumers.groups.withdraw(membership, &turn) }
+        var filters: [TopicFilter] = []
+        for id in subscriptions.ids where id.group == nil { filters.append(id.filter) }
+        guard !filters.isEmpty else { return }
+        queue.append(Entry(id: consumer.id, key: consumer.key, subscriptions: subscriptions, filters: filters))
+        removeFilters(&turn)
+    }
+
+    /// Removes one waiting filter, if there is any. Call this for each filter that an open consumer adds. Clients then
+    /// cannot add filters faster than the loop removes them.
+    func removeNextFilter(_ turn: inout Turn) {
+        guard var entry = queue.popFirst() else { return }
+        let filter: TopicFilter = entry.filters.removeLast()
+        if entry.subscriptions.holdsInterest(filter) { context.subscriptions.releaseInterest(in: filter, &turn) }
+        consumers.remove(filter, of: entry.id, key: entry.key)
+        // Removing the filter has invalidated every entry in this cache. Clear the cache to free its memory.
+        context.topics.withoutLiveConsumers = [:]
+        if !entry.filters.isEmpty { queue.prepend(entry) }
+    }
+
+    /// Renews the limits, and removes more filters.
+    func roundIsDue(_ turn: inout Turn) {
+        isRoundScheduled = false
+        filterBudget = Self.filtersPerRound
+        nameBudget = context.settings.topics.namesPerTurn
+        removeFilters(&turn)
+    }
+
+    private func removeFilters(_ turn: inout Turn) {
+        while filterBudget > 0, !queue.isEmpty {
+            filterBudget -= 1
+            removeNextFilter(&turn)
+        }
+        if !queue.isEmpty { scheduleRound(&turn) }
+    }
+
+    private func scheduleRound(_ turn: inout Turn) {
+        guard !isRoundScheduled else { return }
+        isRoundScheduled = true
+        turn.schedule(.closedConsumers, at: turn.now.monotonic + TopicWork.pause)
+    }
+}
