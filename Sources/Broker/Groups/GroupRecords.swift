@@ -8,8 +8,8 @@ import Model
 package struct GroupRecords {
     /// The result of merging a record from `$groups`.
     package enum Change {
-        /// The record was ignored, for one of two reasons. The group's topic was deleted and created again, or the
-        /// limit on the number of groups is reached.
+        /// The record was ignored. It belongs to an earlier topic or group with the same name, or the limit on the
+        /// number of groups is reached.
         case none
         /// The existing group with this name had expired and was removed. The record did not create a new group,
         /// because the limit on the number of groups is reached.
@@ -29,6 +29,10 @@ package struct GroupRecords {
     private var isRenewalDue = false
     /// The earliest time for the next search for expired groups.
     private var nextSearchAt = MonotonicTime.zero
+    /// The local sequence number of the first record that was skipped for lack of room. It must be read again.
+    private var firstSkipped: UInt64?
+    /// When to check next whether there is room for the skipped records.
+    private(set) var roomCheckAt = MonotonicTime.distantFuture
 
     /// - Parameter origin: this node's id and current epoch.
     package init(settings: ShardSettings, origin: Origin) {
@@ -92,6 +96,7 @@ package struct GroupRecords {
         if hasExpired { known[key] = nil }
         guard var group = known[key], group.record.generation >= record.generation else {
             guard known[key] != nil || known.hasRoomForMerged(within: settings) else {
+                firstSkipped = min(firstSkipped ?? .max, item.sequence)
                 return hasExpired ? .expired : .none
             }
             known[key] = KnownGroup(
@@ -100,12 +105,49 @@ package struct GroupRecords {
             return .created
         }
         guard group.record.generation == record.generation else { return .none }
+        // The log can still have records of an expired group with this name. They would move the new group's start.
+        if item.sequence < group.sequence, record.user != nil {
+            let age = group.lastRecordTime.milliseconds - item.record.time.wall.milliseconds
+            if age > lifetime(of: record, topics).milliseconds { return .none }
+        }
         let before = group.record
         group.record.merge(record)
         group.mark = known.recordCount
         group.lastRecordTime = max(group.lastRecordTime, item.record.time.wall)
         known[key] = group
         return .merged(before: before, after: group.record)
+    }
+
+    // MARK: Skipped records
+
+    /// The time between two checks for room, and so the shortest break between two reads of the skipped records.
+    private static let roomCheckInterval: Duration = .seconds(5)
+
+    /// Schedules a check for room, if records were skipped.
+    ///
+    /// - Returns: when the check is due; nil if none is needed, or if one was scheduled already.
+    mutating func scheduleRoomCheck(at now: MonotonicTime) -> MonotonicTime? {
+        guard firstSkipped != nil, roomCheckAt == .distantFuture else { return nil }
+        roomCheckAt = now + Self.roomCheckInterval
+        return roomCheckAt
+    }
+
+    /// Returns true if it is time to check for room. The caller must then schedule the next check.
+    mutating func startRoomCheck(at now: MonotonicTime) -> Bool {
+        guard roomCheckAt <= now else { return false }
+        roomCheckAt = .distantFuture
+        return true
+    }
+
+    /// If there is room for skipped records, returns the local sequence number after which the caller must read.
+    ///
+    /// Reading from the beginning would not work: the same expired groups could use up the room every time.
+    mutating func startRereading() -> UInt64? {
+        guard let first = firstSkipped, known.hasRoomForMerged(within: settings) else { return nil }
+        firstSkipped = nil
+        // The read can bring back expired groups. Allow a search for them as soon as it ends.
+        nextSearchAt = .zero
+        return first - 1
     }
 
     // MARK: Expiry
@@ -202,19 +244,23 @@ package struct GroupRecords {
     }
 }
 
-/// Reads `$groups` from its beginning: at startup, or when its definition arrives after some of its records.
+/// Reads `$groups` from the log: at startup, when its definition arrives after some of its records, or when there is
+/// room for records that were skipped.
 struct GroupRecordReader {
     private let settings: ShardSettings
     /// Whether all records that existed at the start have been read.
     private(set) var isFinished = false
     private var read: ReadID?
     private var cursor = Cursor()
-    private var after: UInt64 = 0
+    private var after: UInt64
     private let through: UInt64
 
-    /// - Parameter through: the local sequence number that the reader must reach.
-    init(settings: ShardSettings, through: UInt64 = 0) {
+    /// - Parameters:
+    ///   - after: the local sequence number after which the reader starts.
+    ///   - through: the local sequence number that the reader must reach.
+    init(settings: ShardSettings, after: UInt64 = 0, through: UInt64 = 0) {
         self.settings = settings
+        self.after = after
         self.through = through
     }
 

@@ -37,6 +37,7 @@ final class QueueGroupHandler {
         writeDeadLetters(&turn)
         writeProgress(groups.recordsToWrite(&context.topics, &turn), &turn)
         context.deliverPending(&turn)
+        groups.rereadSkippedRecords(context.ledger, &context.topics, &turn)
         groups.endRound(&context.topics, &turn)
     }
 

@@ -542,7 +542,8 @@ package struct QueueGroups {
     /// 2. ``takeOver(_:_:)``
     /// 3. ``drainDeadLetters()``
     /// 4. ``recordsToWrite(_:_:)``
-    /// 5. ``endRound(_:_:)``
+    /// 5. ``rereadSkippedRecords(_:_:_:)``
+    /// 6. ``endRound(_:_:)``
     package mutating func beginRound(at now: MonotonicTime) -> Bool { rounds.beginRound(at: now) }
 
     /// Limits the work of dispatching waiting messages in one call of `endRound`. The work is measured in deliveries
@@ -556,7 +557,7 @@ package struct QueueGroups {
         rounds.queueDeferred()
         let workLimit = turn.servedReceivers + Self.workPerTurn
         while turn.servedReceivers < workLimit, let key = rounds.nextDue() { dispatch(key, &topics, &turn) }
-        var next = min(shares.dueAt, deadLetters.retryAt)
+        var next = min(shares.dueAt, deadLetters.retryAt, records.roomCheckAt)
         if !deadLetters.isEmpty || reader.isStopped {
             next = min(next, turn.now.monotonic + settings.groups.retryDelay)
         }
@@ -715,6 +716,25 @@ package struct QueueGroups {
         reader.markAtEnd()
         forgetUnused(ledger, &topics, &turn)
         for key in records.keys { start(key, &topics, &turn) }
+        scheduleRoomCheck(&turn)
+    }
+
+    /// Reads the records that were skipped for lack of room, if a check is due and there is room now.
+    mutating func rereadSkippedRecords(_ ledger: any Ledger, _ topics: inout Topics, _ turn: inout Turn) {
+        guard records.startRoomCheck(at: turn.now.monotonic), reader.isFinished,
+            topics.index(of: GroupRecord.topic) != nil
+        else { return }
+        forgetUnused(ledger, &topics, &turn)
+        guard let after = records.startRereading() else { return scheduleRoomCheck(&turn) }
+        reader = GroupRecordReader(settings: settings, after: after, through: topics.deliveredThrough)
+        reader.readNext(topics, &turn)
+    }
+
+    /// Sets a timer for skipped records. No event reports new room: groups expire silently, and a topic can be deleted
+    /// before this loop has heard of it.
+    private mutating func scheduleRoomCheck(_ turn: inout Turn) {
+        guard reader.isFinished, let time = records.scheduleRoomCheck(at: turn.now.monotonic) else { return }
+        rounds.schedule(at: time, &turn)
     }
 
     /// Merges a record from `$groups` into the state of its group.
@@ -729,7 +749,9 @@ package struct QueueGroups {
         // If the topic's definition has not arrived yet, keep the record. `topicCreated` then starts the group.
         guard !record.isOfDeletedTopic(topics, ledger) else { return }
         let hasMembers = members[key] != nil
-        switch records.merge(record, from: item, hasMembers: hasMembers, topics, at: turn.now.monotonic) {
+        let change = records.merge(record, from: item, hasMembers: hasMembers, topics, at: turn.now.monotonic)
+        scheduleRoomCheck(&turn)
+        switch change {
         case .none: break
         case .expired: drop(key, &topics, &turn)
         case .created:
