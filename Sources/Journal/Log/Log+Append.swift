@@ -157,8 +157,7 @@ extension Log {
                 message, of: record, sequence: sequence, in: number, position: position, size: size,
                 holeAfter: holeAfter)
         case .topic(let change):
-            registry.merge(change, stamp: Stamp(time: record.time, origin: record.origin))
-            dropEnded(change.name)
+            merge(change, stamp: Stamp(time: record.time, origin: record.origin))
             segments[number].systemBytes += size
         case .member(let member):
             registry.merge(member, stamp: Stamp(time: record.time, origin: record.origin))
@@ -194,6 +193,7 @@ extension Log {
                 holeAfter: holeAfter)
             if isNew { segments[number].liveBytes += size }
             topics[key] = topic
+            earlyGenerations.track(key, in: registry)
         }
     }
 
@@ -205,6 +205,7 @@ extension Log {
             guard registry.ended(message.topic) < message.generation else { return }
             let ring = RecordBuffer(owner: registry.topic(message.topic)?.owner ?? "")
             topics[key] = MessageIndex(deduplication: deduplication, ring: ring)
+            earlyGenerations.track(key, in: registry)
             keepInMemory(sequenced)
             return topics.shrink(key)
         }
@@ -237,27 +238,28 @@ extension Log {
         markDead(dropped)
     }
 
-    /// Applies a purge record to the registry. If the purge deletes a known topic, also drops that topic's indexes.
-    mutating func merge(_ purge: PurgeRecord) {
-        let name = registry.name(in: purge)
-        registry.merge(purge)
-        if let name { dropEnded(name) }
+    /// Applies a topic change to the registry, and drops the indexes of the generations that it ends.
+    mutating func merge(_ change: TopicChange, stamp: Stamp) {
+        if let before = registry.merge(change, stamp: stamp)?.before {
+            dropIfEnded(TopicGeneration(name: before.name, generation: before.generation))
+        }
+        for key in earlyGenerations.removeEnded(of: change.name, in: registry) { dropIfEnded(key) }
     }
 
-    /// Drops the indexes of deleted topics with this name. There can be several, because a topic can be deleted and
-    /// then created again. Each new topic gets a higher generation number.
-    mutating func dropEnded(_ name: TopicName) {
-        let ended = registry.ended(name)
-        guard ended > 0 else { return }
-        // Check only the most recently deleted generation and the 64 before it. This assumes that earlier calls have
-        // dropped the indexes of older ones.
-        for generation in (ended > 64 ? ended - 64 : 0)...ended {
-            let key = TopicGeneration(name: name, generation: generation)
-            guard let index = topics.removeValue(forKey: key) else { continue }
-            if let ring = index.ring { ringUsage.subtract(ring.bytes, owner: ring.owner) }
-            for partition in index.partitions {
-                for number in 0..<partition.count { markDead(partition[number]) }
-            }
+    /// Applies a purge record to the registry, and drops the indexes of the generations that it ends.
+    mutating func merge(_ purge: PurgeRecord) {
+        if let before = registry.merge(purge)?.before {
+            dropIfEnded(TopicGeneration(name: before.name, generation: before.generation))
+        }
+        for key in earlyGenerations.removeEnded(by: purge, in: registry) { dropIfEnded(key) }
+    }
+
+    /// Drops the index of a topic's generation if that generation was deleted.
+    mutating func dropIfEnded(_ key: TopicGeneration) {
+        guard key.generation <= registry.ended(key.name), let index = topics.removeValue(forKey: key) else { return }
+        if let ring = index.ring { ringUsage.subtract(ring.bytes, owner: ring.owner) }
+        for partition in index.partitions {
+            for number in 0..<partition.count { markDead(partition[number]) }
         }
     }
 

@@ -225,8 +225,10 @@ struct Recovery {
             try storage.syncDirectory()
         }
         if holeAfter != nil { for key in log.topics.keys { log.topics[key]?.markTailsLost() } }
-        for key in Array(log.topics.keys) where log.registry.ended(key.name) >= key.generation {
-            log.dropEnded(key.name)
+        let registry = log.registry
+        for key in log.topics.keys {
+            log.dropIfEnded(key)
+            log.earlyGenerations.track(key, in: registry)
         }
         log.topics.shrinkAll()
         log.appendedThrough = max(log.appendedThrough, readThrough)

@@ -13,6 +13,7 @@ package struct Log: Sendable {
     package let storage: any Storage
     var segments = Segments()
     var topics: MessageIndexes
+    var earlyGenerations = EarlyGenerations()
     var cache = RecordCache()
     /// Remembers which part of the log holds the recent message ids. After a restart, the node reads only that part to
     /// load the ids.

@@ -25,6 +25,7 @@ package struct Sequencer: Sendable {
     private var recent: MessageIDCache
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
+    private var earlyGenerations = EarlyGenerations()
     private var deletedNames: DeletedNameQuota?
     /// For each topic, identifies the last settings change that `restateSettings` has copied from another node. This
     /// node uses the entry to avoid copying the same change twice.
@@ -50,6 +51,7 @@ package struct Sequencer: Sendable {
         rows = RowHeads(start.rows, limit: settings.rows)
         deferredDeletions = DeferredDeletions(settings: settings)
         deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
+        for key in start.heads.keys { earlyGenerations.track(key, in: start.registry) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
                 message.key,
@@ -385,6 +387,7 @@ package struct Sequencer: Sendable {
             forgetEnded(transition)
             deletedNames?.charge(for: transition, in: registry, at: wall)
         }
+        for key in earlyGenerations.removeEnded(of: change.name, in: registry) { forget(key) }
         append(.topic(change), slot: .system, durability: .disk, time: time, transition: transition, into: &batch)
         if let topic = registry.topic(change.name) {
             if topic.creator != origin { sharedTopics.insert(topic.name) }
@@ -405,6 +408,7 @@ package struct Sequencer: Sendable {
             message.generation > registry.ended(message.topic)
         else { return nil }
         let table = TopicGeneration(name: message.topic, generation: message.generation)
+        if isRepeat { earlyGenerations.track(table, in: registry) }
         // `publish` has checked this node's own updates against the version that they replace.
         let isChecked = isRepeat || (record.origin == origin && message.event == RowEvent.update.rawValue)
         return rows.merge(head, key: key, from: message, isChecked: isChecked, in: table)
@@ -515,6 +519,7 @@ package struct Sequencer: Sendable {
         let topicGeneration = TopicGeneration(name: name, generation: partition.generation)
         guard offset > heads[topicGeneration, default: Heads()][partition] else { return }
         heads[topicGeneration, default: Heads()].advance(partition, to: offset)
+        earlyGenerations.track(topicGeneration, in: registry)
         sequence += 1
         let message = Message(
             topic: name, generation: partition.generation, offset: offset, event: "", key: nil, publisher: "",
@@ -587,10 +592,7 @@ package struct Sequencer: Sendable {
                 deletedNames?.charge(for: transition, in: registry, at: min(record.time.wall, wall))
                 applyPeerTransition(transition, at: wall, into: &batch)
             }
-            if case .destroyed(let name, let generation) = change, registry.topic(name)?.generation != generation {
-                // If the creation has not arrived, there is no transition, but the topic can still have rows here.
-                forget(TopicGeneration(name: name, generation: generation))
-            }
+            for key in earlyGenerations.removeEnded(of: change.name, in: registry) { forget(key) }
         case .member(let member):
             registry.merge(member, stamp: stamp)
             batch.append(Sequenced(sequence: sequence, record: record))
@@ -611,6 +613,7 @@ package struct Sequencer: Sendable {
             let transition = registry.merge(purge).map { withHeads($0) }
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
             if let transition { applyPeerTransition(transition, at: wall, into: &batch) }
+            for key in earlyGenerations.removeEnded(by: purge, in: registry) { forget(key) }
         }
     }
 
@@ -670,7 +673,9 @@ package struct Sequencer: Sendable {
         if message.generation <= registry.ended(message.topic) { return .hidden }
         let partition = record.partition(of: message)
         let topicGeneration = TopicGeneration(name: message.topic, generation: message.generation)
+        let oldCount = heads.count
         heads[topicGeneration, default: Heads()].advance(partition, to: message.offset)
+        if heads.count > oldCount { earlyGenerations.track(topicGeneration, in: registry) }
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {

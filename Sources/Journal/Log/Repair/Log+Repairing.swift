@@ -243,6 +243,7 @@ extension Log {
             ($0.key.name, $0.key.generation) < ($1.key.name, $1.key.generation)
         }) {
             if topics[key] == nil { topics[key] = topics.empty }
+            earlyGenerations.track(key, in: registry)
             for (_, found) in partitions.sorted(by: { $0.key.origin < $1.key.origin }) {
                 let sizes = topics[key]!.restore(found.sorted { $0.entry.offset < $1.entry.offset })
                 segments[number].liveBytes += sizes.reduce(0, +)
@@ -252,9 +253,7 @@ extension Log {
             epochs.observe(record.origin, at: record.time)
             switch record.body {
             case .message: break
-            case .topic(let change):
-                registry.merge(change, stamp: Stamp(time: record.time, origin: record.origin))
-                dropEnded(change.name)
+            case .topic(let change): merge(change, stamp: Stamp(time: record.time, origin: record.origin))
             case .member(let member): registry.merge(member, stamp: Stamp(time: record.time, origin: record.origin))
             case .departure(let departure):
                 registry.merge(departure, stamp: Stamp(time: record.time, origin: record.origin))
