@@ -38,6 +38,11 @@ struct Checkpoint: Sendable {
 
     static func name(of sequence: UInt64) -> String { "checkpoint-\(hexadecimal(sequence, digits: 16)).roost" }
 
+    /// The last local sequence number that the checkpoint with this file name covers.
+    static func sequence(in name: String) -> UInt64? {
+        UInt64(name.dropFirst("checkpoint-".count).prefix(16), radix: 16)
+    }
+
     static func isName(_ name: String) -> Bool { name.hasPrefix("checkpoint-") && name.hasSuffix(".roost") }
 
     /// The oldest format version that can represent this checkpoint.

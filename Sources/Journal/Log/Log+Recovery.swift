@@ -5,6 +5,7 @@ extension Log {
     ///
     /// After a clean ``close()``, this method loads the saved indexes. Otherwise it rebuilds them by reading every
     /// segment. It skips damaged parts, and truncates an unfinished write at the end.
+    /// It throws ``LogError/checkpointLost(file:)`` rather than open a log that has forgotten topics or permissions.
     ///
     /// - Parameter now: the current time. If it is set, ``Recovered/recent`` leaves out messages that are more than
     ///   ``LogSettings/duplicateWindow`` older than the newest message. A message dated after `now` does not count as
@@ -39,6 +40,8 @@ struct Recovery {
     var recentRows: [TopicGeneration] = []
     /// The error for a record that has a correct checksum but could not be decoded.
     var refusal: FormatError?
+    /// Whether the header of a segment shows that a segment was deleted or rewritten.
+    var isCompacted = false
     let now: WallTime?
 
     init(log: Log, now: WallTime?) {
@@ -74,16 +77,39 @@ struct Recovery {
             salts[firstSequence] = salt
         }
         try findDurable(segments)
+        var interrupted: Int?
         for (index, firstSequence) in segments.enumerated() {
             guard try !read(firstSequence) else { continue }
-            // Delete from the newest backwards: if the node crashes here, the log is shorter but has no gap.
-            for later in segments[(index + 1)...].reversed() {
-                let name = SegmentFormat.name(of: later)
-                guard names.contains(name) else { continue }
-                try storage { storage throws(StorageError) in try storage.remove(name) }
-            }
-            try truncateLastSegment()
+            interrupted = index
             break
+        }
+        try requireWholeRegistry()
+        guard let last = interrupted else { return }
+        // Delete from the newest backwards: if the node crashes here, the log is shorter but has no gap.
+        for later in segments[(last + 1)...].reversed() {
+            let name = SegmentFormat.name(of: later)
+            guard names.contains(name) else { continue }
+            try storage { storage throws(StorageError) in try storage.remove(name) }
+        }
+        try truncateLastSegment()
+    }
+
+    /// Throws if topic changes may have been lost with a checkpoint.
+    ///
+    /// Peers would not send these changes again. Anybody could then create a forgotten topic, and read its messages.
+    private func requireWholeRegistry() throws(LogError) {
+        guard let damaged = recovered.damagedFiles.first(where: Checkpoint.isName) else {
+            // The log writes a checkpoint before it deletes or rewrites a segment.
+            if isCompacted, log.compaction.checkpoint == nil { throw .checkpointLost(file: nil) }
+            return
+        }
+        // Within an undamaged segment, only messages can be absent. A gap between segments may have held anything.
+        var covered = log.compaction.checkpointed
+        for segment in log.segments.all where segment.holes.isEmpty && segment.firstSequence <= covered + 1 {
+            covered = max(covered, segment.lastSequence)
+        }
+        guard let needed = Checkpoint.sequence(in: damaged), covered >= needed else {
+            throw .checkpointLost(file: damaged)
         }
     }
 

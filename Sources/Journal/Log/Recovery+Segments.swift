@@ -23,6 +23,7 @@ extension Recovery {
             // This segment was rewritten and synced as a whole. Its header says how long the file should be.
             length = max(bytes.count, location.length)
             isRewritten = true
+            isCompacted = true
         case .valid(let previous):
             markTruncated(before: previous)
             // A power failure can destroy the end of the previous segment but leave this segment on disk. In that case,
@@ -35,6 +36,7 @@ extension Recovery {
                 log.segments.append(firstSequence: firstSequence, size: 0)
                 return false
             }
+            if previous != .start, previous.segment != log.segments.end.segment { isCompacted = true }
         case .unknownVersion(let found):
             throw .format(file: name, .unknownVersion(found: found, known: SegmentFormat.version))
         case .damaged:

@@ -20,8 +20,9 @@ enum SetAside {
         let names = try DirectoryStorage(path: directory).list().filter {
             $0.hasSuffix(".roost") && $0 != Log.reserveFileName
         }
-        let last = IdentityFile.fileName
-        for name in names.filter({ $0 != last }) + names.filter({ $0 == last }) {
+        // Move the checkpoint after the segments, because the log may refuse to open them without it.
+        let last = names.filter { $0.hasPrefix("checkpoint-") } + names.filter { $0 == IdentityFile.fileName }
+        for name in names.filter({ !last.contains($0) }) + last {
             guard rename("\(directory)/\(name)", "\(destination)/\(name)") == 0 else {
                 throw .system("cannot move \(name)")
             }

@@ -204,7 +204,24 @@ struct RecoveryTests {
         #expect(recovered.registry == log.registry)
     }
 
-    @Test("ignores a damaged checkpoint, and reports it")
+    @Test("refuses to open without its checkpoint after a segment was deleted", arguments: [false, true], [0, 20])
+    mutating func lostCheckpoint(isMissing: Bool, earlierMessages: Int) throws {
+        var log = try Log.open(storage, settings: .small).log
+        try log.store([author.creation(.topic("kept"))])
+        for _ in 0..<earlierMessages { try log.store([author.message(topic: .topic("kept"))]) }
+        try log.store([author.creation(retention: Retention(messages: 2))])
+        for _ in 0..<40 { try log.store([author.message()]) }
+        #expect(try log.compact(at: .at(2_000)).dropped > 0)
+        let name = try #require(storage.contents.keys.first { $0.hasPrefix("checkpoint") })
+        if isMissing { try storage.remove(name) } else { storage.flip(bit: 1, ofByte: 40, in: name) }
+        let files = storage.contents
+        let copy = MemoryStorage(files)
+        let expected = LogError.checkpointLost(file: isMissing ? nil : name)
+        #expect(throws: expected) { _ = try Log.open(copy, settings: .small) }
+        #expect(copy.contents == files)
+    }
+
+    @Test("ignores a damaged checkpoint if it still has all segments, and reports it")
     mutating func damagedCheckpoint() throws {
         var log = try Log.open(storage).log
         try log.store([author.creation(), author.message()])

@@ -86,11 +86,21 @@ package enum LogError: Error, Equatable, Sendable, CustomStringConvertible {
     case storage(StorageError)
     /// A file is damaged, or has a version that this build cannot read.
     case format(file: String, FormatError)
+    /// The checkpoint is damaged or missing, and the segments may lack records that it covered. `file` is nil if the
+    /// checkpoint is missing.
+    case checkpointLost(file: String?)
 
     package var description: String {
         switch self {
         case .storage(let error): error.description
         case .format(let file, let error): "\(file): \(error)"
+        case .checkpointLost(let file):
+            """
+            the checkpoint \(file ?? "file") is \(file == nil ? "missing" : "damaged"), and the topics and their \
+            permissions cannot be rebuilt from the log. In a cluster, move the whole directory aside, start the node \
+            with an empty one and the same cluster key, and run `roost cluster forget` for its old id. Otherwise, \
+            restore a backup
+            """
         }
     }
 }
