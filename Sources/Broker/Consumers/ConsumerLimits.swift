@@ -53,7 +53,8 @@ enum ConsumerLimits {
     /// consumer stops loading more messages.
     static let windowBytes = 4 << 20
     /// The maximum number of steps that consumer groups may take while the shard handles one input. A step reads or
-    /// assigns one message, or visits one topic. This is the initial value of ``Turn/groupBudget``.
+    /// assigns one message, or visits one topic. Searches for a suitable member count too. This is the initial value of
+    /// ``Turn/groupBudget``.
     static let groupStepsPerTurn = 4_096
     /// How many queued steps all consumers together may run while the shard handles one input. A scan counts one step
     /// for each topic name. This is the initial value of ``Turn/queuedStepBudget``.

@@ -14,13 +14,17 @@ final class ConsumerLoader {
         self.saver = saver
     }
 
-    /// Whether the consumer may read a topic. A group's dispatcher may read the topic if at least one member of the
-    /// group has permission to consume from it.
+    /// Whether the consumer's client may read a topic. False for a group's dispatcher, which has no client.
     func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
-        if let sessionIndex = context.session(of: consumer) {
-            return authorizer.readRefusal(sessionIndex, topic) == nil
-        }
-        return consumers.groups[consumer.key]?.hasMember(where: authorizer.mayShare(topic)) ?? false
+        guard let sessionIndex = context.session(of: consumer) else { return false }
+        return authorizer.readRefusal(sessionIndex, topic) == nil
+    }
+
+    /// Whether a consumer of any kind may load a topic's messages. A group's dispatcher may if at least one member of
+    /// the group has permission to consume from the topic.
+    func mayLoad(_ topic: TopicIndex, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard consumer.connection == nil else { return mayRead(topic, consumer) }
+        return consumers.groups[consumer.key]?.hasMember(where: authorizer.mayShare(topic), &turn) ?? false
     }
 
     func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {
@@ -64,7 +68,7 @@ final class ConsumerLoader {
             consumer.reader.forget(name, &context.topics)
             return true
         }
-        guard mayRead(topic, consumer) else {
+        guard mayLoad(topic, consumer, &turn) else {
             if consumer.key.isGroup {
                 consumer.reader.park(name)
             } else {
@@ -229,29 +233,32 @@ final class ConsumerLoader {
 
     /// Whether this topic would block a group that consumes several topics. That happens when some members of the group
     /// are ready for a message, but none of those members is allowed to consume this topic.
-    func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
-        dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
-            && !hasFreeMember(in: dispatcher, where: authorizer.mayShare(topic))
+    func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
+        guard dispatcher.key.isWildcardGroup, hasFreeMember(in: dispatcher, where: { _ in true }, &turn) else {
+            return false
+        }
+        return !hasFreeMember(in: dispatcher, where: authorizer.mayShare(topic), &turn)
     }
 
-    func hasFreeMember(in dispatcher: Consumer, where isAllowed: (Principal) -> Bool) -> Bool {
-        consumers.groups[dispatcher.key]?.hasFreeMember(avoiding: context.peers.unreachable.nodes) {
-            dispatcher.window.hasRoom(for: $0.principal.user) && isAllowed($0.principal)
-        } ?? false
+    func hasFreeMember(in dispatcher: Consumer, where isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> Bool {
+        let name: String? = consumers.groups[dispatcher.key]?.freeMember(
+            avoiding: context.peers.unreachable.nodes,
+            where: { dispatcher.window.hasRoom(for: $0.user) && isAllowed($0) }, &turn)
+        return name != nil
     }
 
     /// Postpones reading a topic's backlog if the group cannot dispatch the topic's messages at the moment. Returns
     /// whether it postponed the topic.
     private func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         let name = context.topics[topic].name
-        guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher) else { return false }
+        guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher, &turn) else { return false }
         wait(name, for: authorizer.mayShare(topic), in: dispatcher, &turn)
         dispatcher.reader.park(name)
         return true
     }
 
     func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, in dispatcher: Consumer, _ turn: inout Turn) {
-        guard consumers.groups[dispatcher.key]?.wait(topic, for: isAllowed) == true else { return }
+        guard consumers.groups[dispatcher.key]?.wait(topic, for: isAllowed, &turn) == true else { return }
         turn.schedule(.consumer(dispatcher.id, .poll), at: turn.now.monotonic + context.settings.groups.retryDelay)
     }
 }

@@ -49,7 +49,7 @@ final class ConsumerSender {
         var hasResumed: Bool
         // Some topics are paused because no group member could accept another message. Serve them first. Otherwise, one
         // busy topic could keep the members full, and the paused topics would wait forever.
-        resumeReadyTopics(of: consumer)
+        resumeReadyTopics(of: consumer, &turn)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
                 consumer.count(&turn)
@@ -57,7 +57,7 @@ final class ConsumerSender {
             consumer.count(&turn)
             budget = consumer.mustPause(turn) ? -1 : budget - 1
             let isIdle = !consumer.window.hasQueued && !consumer.reader.isReading
-            hasResumed = budget >= 0 && isIdle && resumeReadyTopics(of: consumer)
+            hasResumed = budget >= 0 && isIdle && resumeReadyTopics(of: consumer, &turn)
         } while budget >= 0 && (loader.readBacklog(of: consumer, &turn) || hasResumed)
         memoryLimiter.limitMemory(of: consumer, &turn)
         if budget < 0 { consumer.retry(after: TopicWork.pause, &turn) }
@@ -201,7 +201,7 @@ final class ConsumerSender {
         }
         let (key, isAllowed) = (dispatcher.key, authorizer.mayShare(topic))
         // To save memory, do not load the message from the log until a member can take it.
-        if delivery.needsMessage, loader.hasFreeMember(in: dispatcher, where: isAllowed) {
+        if delivery.needsMessage, loader.hasFreeMember(in: dispatcher, where: isAllowed, &turn) {
             if loader.loadMessage(of: delivery, dispatcher, &turn) { return false }
             saver.drop(delivery, of: dispatcher, &turn)
             return true
@@ -209,9 +209,9 @@ final class ConsumerSender {
         func canTake(_ member: Principal) -> Bool { dispatcher.window.hasRoom(for: member.user) && isAllowed(member) }
         guard let item = delivery.item,
             let (name, member) = consumers.groups[key]?.assign(
-                avoiding: context.peers.unreachable.nodes, where: canTake)
+                avoiding: context.peers.unreachable.nodes, where: canTake, &turn)
         else {
-            guard loader.blocksOthers(topic, of: dispatcher) else { return false }
+            guard loader.blocksOthers(topic, of: dispatcher, &turn) else { return false }
             loader.wait(delivery.topic, for: isAllowed, in: dispatcher, &turn)
             setNextAside(of: dispatcher, &turn)
             return true
@@ -246,11 +246,12 @@ final class ConsumerSender {
     /// A consumer group pauses a topic when no member can take the topic's messages. This method resumes paused topics
     /// for which a member now has room. Members with the same permissions form a set, and one call resumes at most one
     /// topic per set. Returns whether any topic was resumed.
-    @discardableResult private func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
-        guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
-        let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: context.peers.unreachable.nodes) {
-            dispatcher.window.hasRoom(for: $0)
-        }
+    @discardableResult private func resumeReadyTopics(of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
+        guard dispatcher.key.isGroup, !dispatcher.mustPause(turn),
+            consumers.groups[dispatcher.key]?.hasWaitingTopics == true
+        else { return false }
+        let ready: [TopicName] = consumers.groups[dispatcher.key]!.removeReadyTopics(
+            avoiding: context.peers.unreachable.nodes, where: { dispatcher.window.hasRoom(for: $0) }, &turn)
         for name in ready { dispatcher.resumePostponed(name) }
         return !ready.isEmpty
     }
@@ -299,7 +300,8 @@ final class ConsumerSender {
                 skippedCount += 1
                 continue
             }
-            let isReadable = loader.mayRead(topic, consumer)
+            // A group that must pause falls behind in any case, so do not search its members.
+            let isReadable: Bool = consumer.mustPause(turn) ? false : loader.mayLoad(topic, consumer, &turn)
             // An open consumer skips a message if it has no read permission. A group keeps the message, because a
             // member with read permission may join later.
             guard isReadable || !consumer.isOpen || consumer.key.isGroup else {
@@ -313,7 +315,7 @@ final class ConsumerSender {
             let isPostponed = lacksMemory || (!postponed.isEmpty && postponed.contains(consumer.id))
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
-            } else if isReadable, !isPostponed, consumer.window.room > 0, !consumer.mustPause(turn) {
+            } else if isReadable, !isPostponed, consumer.window.room > 0 {
                 consumer.reader.advance(to: context.topics[topic].delivered, in: name)
                 loader.append(item, to: consumer, &turn)
             } else {

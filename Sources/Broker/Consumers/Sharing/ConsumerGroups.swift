@@ -81,6 +81,10 @@ struct ConsumerGroups {
 struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
+    /// The members, divided by their permissions. A search checks the permissions of each cohort only once.
+    private var cohorts: [Cohort] = []
+    /// The members, oldest first.
+    private var byAge: [(since: WallTime, name: String)] = []
     private(set) var counts = AnnouncementCounts<String>()
     /// Balances messages across the members. A balancer prefers the members on its `home` node, but this group must
     /// treat all members equally. So `home` is 0, an id that no node has.
@@ -112,21 +116,56 @@ struct ConsumerGroup {
         var isUnavailable: Bool { isPaused || load >= limit }
     }
 
+    /// Members that have the same ``SharingMember/rights``, and thus the same user.
+    private struct Cohort {
+        let rights: Int
+        let principal: Principal
+        let checkSteps: Int
+        var names: [String]
+    }
+
+    /// The work that one search has spent on unsuitable members.
+    private struct SearchCost {
+        private static let visitsPerStep = 16
+        /// One attempt to deliver needs several searches. If they could use up the budget of a whole turn, a blocked
+        /// group would pause and try again forever.
+        private static let maximumSteps = ConsumerLimits.groupStepsPerTurn / 16
+
+        /// The steps for failed permission checks.
+        var steps = 0
+        /// The number of members that were skipped without a permission check.
+        var visits = 0
+
+        func charge(_ turn: inout Turn) {
+            turn.groupBudget -= min(steps + visits / Self.visitsPerStep, Self.maximumSteps)
+        }
+    }
+
     init(_ key: ConsumerKey) { self.key = key }
 
     var count: Int { members.count }
 
-    var oldestMember: SharingMember? { members.min { ($0.value.since, $0.key) < ($1.value.since, $1.key) }?.value }
+    var oldestMember: SharingMember? { byAge.first.flatMap { members[$0.name] } }
 
-    func hasMember(where isAllowed: (Principal) -> Bool) -> Bool { members.values.contains { isAllowed($0.principal) } }
+    func hasMember(where isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> Bool {
+        var cost = SearchCost()
+        defer { cost.charge(&turn) }
+        for cohort in cohorts {
+            if isAllowed(cohort.principal) { return true }
+            cost.steps += cohort.checkSteps
+        }
+        return false
+    }
 
     /// Returns the principal of one member for which `isIncluded` is true; nil if there is no such member.
     func principal(where isIncluded: (Principal) -> Bool) -> Principal? {
-        members.values.first { isIncluded($0.principal) }?.principal
+        cohorts.first { isIncluded($0.principal) }?.principal
     }
 
     fileprivate mutating func insert(_ member: SharingMember, named name: String, _ turn: inout Turn) {
         waiting = [:]
+        removeFromIndexes(name)
+        addToIndexes(member, named: name)
         guard members.updateValue(member, forKey: name) == nil else { return }
         counts.add(to: name, user: member.principal.user)
         // The load balancer uses only the node and the session of an address.
@@ -138,11 +177,32 @@ struct ConsumerGroup {
     }
 
     fileprivate mutating func remove(_ name: String) {
+        removeFromIndexes(name)
         (members[name], waiting) = (nil, [:])
         members.shrinkIfSparse()
         counts.remove(from: name)
         loads.remove(name)
         paused.remove(name)
+    }
+
+    private mutating func addToIndexes(_ member: SharingMember, named name: String) {
+        let older: Int? = byAge.lastIndex { ($0.since, $0.name) < (member.since, name) }
+        byAge.insert((since: member.since, name: name), at: (older ?? -1) + 1)
+        if let index = cohorts.firstIndex(where: { $0.rights == member.rights }) {
+            cohorts[index].names.append(name)
+        } else {
+            cohorts.append(
+                Cohort(rights: member.rights, principal: member.principal, checkSteps: member.checkSteps, names: [name])
+            )
+        }
+    }
+
+    private mutating func removeFromIndexes(_ name: String) {
+        guard let member = members[name] else { return }
+        byAge.removeAndShrink { $0.since == member.since && $0.name == name }
+        let index: Int = cohorts.firstIndex(where: { $0.rights == member.rights })!
+        cohorts[index].names.removeAndShrink { $0 == name }
+        if cohorts[index].names.isEmpty { cohorts.removeAndShrink { $0.rights == member.rights } }
     }
 
     // MARK: Dispatching
@@ -168,23 +228,26 @@ struct ConsumerGroup {
 
     /// Chooses the least loaded member that has room for a message, and counts the message towards its load.
     mutating func assign(
-        avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool
+        avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool, _ turn: inout Turn
     ) -> (name: String, member: SharingMember)? {
         loads.avoid(nodes)
+        var (denied, cost) = (Set<Int>(), SearchCost())
+        let chosen: ConnectionAddress? = loads.choose { (load: Load) -> Bool in
+            let session = load.address.session
+            if !denied.isEmpty, denied.contains(members[existing: session].rights) {
+                cost.visits += 1
+                return false
+            }
+            if isAllowed(members[existing: session].principal) { return true }
+            denied.insert(members[existing: session].rights)
+            cost.steps += members[existing: session].checkSteps
+            return false
+        }
+        cost.charge(&turn)
         // The load balancer tries only a few members. If it finds nobody who may read the topic, search the whole
         // group.
-        var tried = 0
-        var name = loads.choose {
-            tried += 1
-            return isAllowed(members[existing: $0.address.session].principal)
-        }?.session
-        if name == nil, tried > 0 {
-            name =
-                members.first { name, member in
-                    !loads[name]!.isUnavailable && !nodes.contains(member.address.origin.node)
-                        && isAllowed(member.principal)
-                }?.key
-        }
+        var name: String? = chosen?.session
+        if name == nil, !denied.isEmpty { name = freeMember(avoiding: nodes, where: isAllowed, &turn) }
         guard let name else { return nil }
         loads.edit(name) { $0.load += 1 }
         return (name, members[existing: name])
@@ -211,22 +274,42 @@ struct ConsumerGroup {
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
 
-    /// Whether at least one member has room for a message and satisfies `isIncluded`.
-    func hasFreeMember(avoiding nodes: Set<NodeID>, where isIncluded: (SharingMember) -> Bool) -> Bool {
-        members.contains { !loads[$0]!.isUnavailable && !nodes.contains($1.address.origin.node) && isIncluded($1) }
+    /// Returns the name of a member that has room for a message and satisfies `isAllowed`.
+    func freeMember(avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> String? {
+        var cost = SearchCost()
+        defer { cost.charge(&turn) }
+        for cohort in cohorts {
+            guard let name = freeMember(of: cohort, avoiding: nodes, &cost) else { continue }
+            if isAllowed(cohort.principal) { return name }
+            cost.steps += cohort.checkSteps
+        }
+        return nil
+    }
+
+    private func freeMember(of cohort: Cohort, avoiding nodes: Set<NodeID>, _ cost: inout SearchCost) -> String? {
+        for name in cohort.names {
+            if let load = loads[name], !load.isUnavailable, !nodes.contains(load.address.node) { return name }
+            cost.visits += 1
+        }
+        return nil
     }
 
     /// Puts a topic on a waiting list until a group member has room for one of the topic's messages. Members for which
     /// `isAllowed` returns false are ignored.
     ///
     /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
-    mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {
-        var (seen, left) = (Set<Int>(), Self.awaitedRights)
-        for member in members.values where left > 0 && seen.insert(member.rights).inserted {
-            guard isAllowed(member.principal) else { continue }
-            waiting[member.rights].append(topic)
+    mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> Bool {
+        var (cost, left) = (SearchCost(), Self.awaitedRights)
+        for cohort in cohorts {
+            guard isAllowed(cohort.principal) else {
+                cost.steps += cohort.checkSteps
+                continue
+            }
+            waiting[cohort.rights].append(topic)
             left -= 1
+            if left == 0 { break }
         }
+        cost.charge(&turn)
         return left == 0 && polled.append(topic) && polled.count == 1
     }
 
@@ -242,15 +325,29 @@ struct ConsumerGroup {
     /// Removes and returns the waiting topics that can continue, because a member now has room for their messages.
     /// Members with the same permissions share one list of waiting topics. One call takes at most one topic from each
     /// list.
-    mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
-        var ready: [Int: TopicName] = [:]
-        for (name, member) in members where ready[member.rights] == nil {
-            guard let topic = waiting[member.rights]?.first(where: { _ in true }), !loads[name]!.isUnavailable,
-                !nodes.contains(member.address.origin.node), hasRoom(member.principal.user)
+    mutating func removeReadyTopics(
+        avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool, _ turn: inout Turn
+    ) -> [TopicName] {
+        var ready: [TopicName] = []
+        var cost = SearchCost()
+        for cohort in cohorts {
+            cost.visits += 1
+            guard let topic = waiting[cohort.rights]?.first(where: { _ in true }), hasRoom(cohort.principal.user),
+                freeMember(of: cohort, avoiding: nodes, &cost) != nil
             else { continue }
-            ready[member.rights] = topic
+            waiting[cohort.rights].remove(topic)
+            ready.append(topic)
         }
-        for (rights, topic) in ready { waiting[rights].remove(topic) }
-        return ready.values.sorted()
+        cost.charge(&turn)
+        return ready.sorted()
+    }
+}
+
+extension Array {
+    /// Removes the first element that matches, and frees the spare capacity if most of it is unused.
+    fileprivate mutating func removeAndShrink(where isMatch: (Element) -> Bool) {
+        guard let index = firstIndex(where: isMatch) else { return }
+        remove(at: index)
+        shrinkIfSparse()
     }
 }

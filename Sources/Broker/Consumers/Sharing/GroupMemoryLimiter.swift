@@ -23,7 +23,9 @@ final class GroupMemoryLimiter {
     /// The users in a group. The group's memory counts towards the limit of one of them. Returns no users if an admin
     /// is in the group, because then the group's memory is unlimited.
     private func limitedUsers(of key: ConsumerKey) -> [String] {
-        guard let group = consumers.groups[key], !group.hasMember(where: context.access.isAdmin) else { return [] }
+        guard let group = consumers.groups[key], group.principal(where: context.access.isAdmin) == nil else {
+            return []
+        }
         return group.counts.userNames
     }
 

@@ -15,6 +15,8 @@ struct SharingMember {
     /// A hash of ``principal``, computed when the member is decoded. Members with the same hash are allowed to consume
     /// the same topics.
     var rights = 0
+    /// How many steps of ``Turn/groupBudget`` it takes to check ``principal``. Long lists of rights take more.
+    var checkSteps = 1
 
     /// The member's properties as bytes. Other nodes receive these bytes in the `state` field of the member's presence
     /// entry.
@@ -53,5 +55,6 @@ extension SharingMember {
         guard group.isGroup else { return nil }
         let claim = principal.narrowing.map { [$0.read, $0.write, $0.consume] } ?? []
         rights = ([[principal.user], principal.groups, principal.roles] + claim.map { $0.map(\.text) }).hashValue
+        checkSteps = 1 + event.entry.state.count / 128
     }
 }
