@@ -12,7 +12,7 @@ struct ConsumerGroups {
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
     /// The groups in which each user has members. The members in `joining` count too.
-    private(set) var ofUsers = GroupsOfUsers()
+    private var ofUsers = GroupsOfUsers()
 
     var dispatchers: [ConsumerID] { groups.values.compactMap(\.dispatcher).sorted() }
 
@@ -22,6 +22,9 @@ struct ConsumerGroups {
     }
 
     func isAnnounced(_ key: PresenceKey) -> Bool { announced[key] != nil }
+
+    /// Checks the user's limits on groups. Returns nil if the user may join the group.
+    mutating func refusal(of group: ConsumerKey, for user: String) -> Refusal? { ofUsers.refusal(of: group, for: user) }
 
     /// Whether this user may add another member to a group.
     func hasRoom(in group: ConsumerKey, for user: String) -> Bool {

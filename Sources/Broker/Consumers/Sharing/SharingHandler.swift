@@ -39,7 +39,7 @@ final class SharingHandler {
     /// Returns an error if adding the member would exceed a limit of the user, the group or this event loop.
     private func capacityRefusal(of member: SharingMember) -> Refusal? {
         if !context.access.isAdmin(member.principal),
-            let refusal = consumers.groups.ofUsers.refusal(of: member.group, for: member.principal.user)
+            let refusal = consumers.groups.refusal(of: member.group, for: member.principal.user)
         {
             return refusal
         }
