@@ -75,6 +75,8 @@ struct PusherWebhookTests {
         case peers([UInt64])
         /// The channel's number of subscriptions changes because of a client of node 1.
         case count(Int, since: Int64 = 0)
+        /// This many other channels become occupied and vacant again.
+        case visits(Int)
         case seconds(Int)
         case receiverIsUp(Bool)
     }
@@ -84,6 +86,14 @@ struct PusherWebhookTests {
         ([.count(1), .count(0), .seconds(3)], ["channel_occupied", "channel_vacated"]),
         // A client that returns in time is not reported.
         ([.count(1), .count(0), .seconds(2), .count(1), .seconds(9)], ["channel_occupied"]),
+        // This also holds if the return waits behind other changes.
+        ([.count(1), .count(0), .visits(1_000), .count(1), .seconds(20)], ["channel_occupied"]),
+        // A takeover does not overtake waiting changes.
+        ([.peers([1]), .visits(200), .count(1, since: -1), .peers([]), .seconds(20)], []),
+        // If too many changes wait, only their result is reported, and the flood does not delay later changes.
+        ([.visits(200), .count(1), .count(0), .visits(33_000), .seconds(20)], []),
+        ([.visits(200), .count(1), .count(2), .visits(33_000), .seconds(20)], ["channel_occupied"]),
+        ([.count(1), .visits(33_000), .count(0), .seconds(30)], ["channel_occupied", "channel_vacated"]),
         // Only the oldest node sends webhooks. When it is gone, the next oldest takes over, but does not report changes
         // from before its own start.
         ([.peers([1, 3]), .count(1), .seconds(9)], []),
@@ -119,7 +129,8 @@ struct PusherWebhookTests {
                 if case .dropped = effect { outcome.append("dropped") }
                 guard case .post(let request) = effect else { continue }
                 let events = try JSONView(parsing: request.body)["events"]?.elements() ?? []
-                if isUp { outcome += events.compactMap { $0["name"]?.string } }
+                let own = events.filter { $0["channel"]?.string == "a" }
+                if isUp { outcome += own.compactMap { $0["name"]?.string } }
                 webhooks.completeRequest(request.app, isAccepted: isUp, at: now, into: &effects)
             }
         }
@@ -131,6 +142,14 @@ struct PusherWebhookTests {
                 let entry = PresenceEntry(subscribers: count, since: WallTime(milliseconds: since))
                 let event = PresenceEvent(.updated, key, entry, node: "1", id: NodeID(rawValue: 1), count: count)
                 webhooks.presenceChanged([event], at: now, into: &effects)
+            case .visits(let channels):
+                let entry = PresenceEntry(subscribers: 1, since: WallTime(milliseconds: 0))
+                for number in 0..<channels {
+                    let topic = try app.settings.namespace.channel("b\(number)").topic
+                    let other = PresenceKey(.subscribers, in: topic, connection: "0")
+                    let visit = [1, 0].map { PresenceEvent(.updated, other, entry, node: "1", count: $0) }
+                    webhooks.presenceChanged(visit, at: now, into: &effects)
+                }
             case .seconds(let seconds): for _ in 0..<seconds { try tick() }
             case .receiverIsUp(let value): isUp = value
             }

@@ -18,6 +18,7 @@ from websockets.exceptions import InvalidStatus
 from certificates import Authority, needs_openssl
 from cluster import BINARY, LIMIT, Cluster, eventually
 from live import Refused, connect, live
+from loop_probes import loop_cpu_seconds, probed_loops
 from pusher_clients import IDS, SUCCEEDED, Receiver, Socket, closing_code, server
 from tokens import auth_flags, token
 
@@ -417,6 +418,36 @@ def test_webhooks_are_sent_once_and_survive_their_sender(tmp_path, client):
         hooks.until("last", "channel_occupied")
         assert [hooks.until(node.name, "channel_occupied") for node in survivors] == [["channel_occupied"]] * 2
         assert len(hooks.events("presence-a")) == 4
+
+
+def test_the_webhooks_for_a_lost_node_do_not_block_a_loop(tmp_path, client, monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Receiver("shop") as hooks, Cluster(2, *webhook_flags(tmp_path, shop={"url": hooks.url}), token=ADMIN) as nodes:
+        nodes.await_equal_vectors()
+        channels = [f"{number:x>190}" + "," * 10 for number in range(8_000)]
+
+        def await_all(name):
+            def reported():
+                events = (event for _, _, body in hooks.requests for event in body["events"])
+                return {event["channel"] for event in events if event["name"] == name}
+
+            eventually(name, lambda: reported() == set(channels))
+
+        def lose_node():
+            nodes[1].kill()
+            await_all("channel_vacated")
+
+        for start in range(0, len(channels), 500):
+            socket = client(nodes[1])
+            for channel in channels[start : start + 500]:
+                socket.ask_for(channel)
+            for _ in range(500):
+                socket.expect(SUCCEEDED)
+        await_all("channel_occupied")
+        await_count(nodes, channels[-1], 1)
+        with probed_loops(nodes[0], 1) as delays:
+            total = loop_cpu_seconds(nodes[0], lose_node)
+        assert max(delay for delay, _ in delays) < total / 4
 
 
 @needs_openssl

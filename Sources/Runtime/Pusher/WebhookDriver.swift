@@ -12,6 +12,7 @@ final class WebhookDriver {
     private let clients: [String: WebhookClient]
     private let logger: Logger
     private var ticking: RepeatedTask?
+    private var isPaused = false
 
     /// How often pending webhook events are sent. Events that become due in the same interval are sent together.
     private static let tick = TimeAmount.milliseconds(100)
@@ -49,6 +50,14 @@ final class WebhookDriver {
             case .dropped(let count): loop.counters[.webhooksDropped] += UInt64(count)
             }
         }
+        guard webhooks.isBehind, !isPaused else { return }
+        isPaused = true
+        loop.pause.then { [port = loop.port] in port.confined?.webhooks?.resume() }
+    }
+
+    private func resume() {
+        isPaused = false
+        run { $0.advance(to: $1, into: &$2) }
     }
 
     private func post(_ request: PusherWebhookRequest) {

@@ -13,7 +13,7 @@ struct PusherChannelChanges {
 
     private let apps: [PusherApp]
     /// The number of subscriptions of each occupied channel.
-    private var counts: [TopicName: Int] = [:]
+    private(set) var counts: [TopicName: Int] = [:]
     /// The departure events that are delayed in case the client returns, each with the time when it is due.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
     /// The delayed departure events, oldest first. Cancelled events stay in this queue. They are skipped later, because
@@ -23,6 +23,8 @@ struct PusherChannelChanges {
     /// `Occupancy.immediateCountLimit`. All delayed counts are reported at `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
+
+    typealias Update = PusherWebhookInbox.Update
 
     struct Change {
         var event: PusherWebhookEvent
@@ -34,68 +36,70 @@ struct PusherChannelChanges {
 
     init(apps: [PusherApp]) { self.apps = apps }
 
-    /// Processes a presence event, and returns the changes that must be reported without delay.
-    mutating func apply(_ event: PresenceEvent, at now: MonotonicTime) -> [Change] {
-        guard event.key.scope.kind == .subscribers || event.isNewUser || event.departedUser != nil else { return [] }
+    /// When the oldest delayed departure is due.
+    var nextDeparture: MonotonicTime? { departures.first?.due }
+
+    /// Processes an update, and returns the changes that must be reported without delay.
+    mutating func apply(_ update: Update, at now: MonotonicTime) -> [Change] {
         for app in apps {
-            guard let channel = app.settings.namespace.channel(of: event.key.scope.topic) else { continue }
-            if event.key.scope.kind == .subscribers { return countChanged(event, in: channel, of: app, at: now) }
-            return channel.kind == .presence ? userChanged(event, in: channel, of: app, at: now) : []
+            guard let channel = app.settings.namespace.channel(of: update.subject.topic) else { continue }
+            guard let user = update.subject.user else { return countChanged(update, in: channel, of: app, at: now) }
+            guard channel.kind == .presence else { return [] }
+            if update.count > 0 {
+                return arrive(PusherWebhookEvent(.memberAdded, in: channel, of: app, user: user), causedBy: update)
+            }
+            hold(PusherWebhookEvent(.memberRemoved, in: channel, of: app, user: user), causedBy: update, at: now)
+            return []
         }
         return []
     }
 
-    private mutating func userChanged(
-        _ event: PresenceEvent, in channel: PusherChannel, of app: PusherApp, at now: MonotonicTime
-    ) -> [Change] {
-        if let user = event.departedUser, !user.isEmpty {
-            hold(PusherWebhookEvent(.memberRemoved, in: channel, of: app, user: user), causedBy: event, at: now)
-        }
-        guard event.isNewUser, !event.entry.user.isEmpty else { return [] }
-        return arrive(PusherWebhookEvent(.memberAdded, in: channel, of: app, user: event.entry.user), causedBy: event)
-    }
-
     private mutating func countChanged(
-        _ event: PresenceEvent, in channel: PusherChannel, of app: PusherApp, at now: MonotonicTime
+        _ update: Update, in channel: PusherChannel, of app: PusherApp, at now: MonotonicTime
     ) -> [Change] {
         let before = counts[channel.topic] ?? 0
-        guard event.count != before else { return [] }
-        counts[channel.topic] = event.count > 0 ? event.count : nil
+        guard update.count != before else { return [] }
+        counts[channel.topic] = update.count > 0 ? update.count : nil
         var changes: [Change] = []
-        if before == 0 { changes = arrive(PusherWebhookEvent(.channelOccupied, in: channel, of: app), causedBy: event) }
-        if event.count == 0 {
-            hold(PusherWebhookEvent(.channelVacated, in: channel, of: app), causedBy: event, at: now)
+        if before == 0 {
+            changes = arrive(PusherWebhookEvent(.channelOccupied, in: channel, of: app), causedBy: update)
+        }
+        if update.count == 0 {
+            hold(PusherWebhookEvent(.channelVacated, in: channel, of: app), causedBy: update, at: now)
         }
         guard app.settings.reportsCounts, channel.kind != .presence else { return changes }
         var count = Change(
-            event: PusherWebhookEvent(.subscriptionCount, in: channel, of: app), node: event.nodeID, since: nil)
-        count.event.subscriptionCount = event.count
-        let isDelayed = event.count > Occupancy.immediateCountLimit
+            event: PusherWebhookEvent(.subscriptionCount, in: channel, of: app), node: update.node, since: nil)
+        count.event.subscriptionCount = update.count
+        let isDelayed = update.count > Occupancy.immediateCountLimit
         delayedCounts[channel.topic] = isDelayed ? count : nil
         return isDelayed ? changes : changes + [count]
     }
 
-    private mutating func arrive(_ arrival: PusherWebhookEvent, causedBy event: PresenceEvent) -> [Change] {
+    private mutating func arrive(_ arrival: PusherWebhookEvent, causedBy update: Update) -> [Change] {
         if let departure = arrival.opposite, held.removeValue(forKey: departure) != nil { return [] }
-        return [Change(event: arrival, node: event.nodeID, since: event.entry.since)]
+        return [Change(event: arrival, node: update.node, since: update.since)]
     }
 
-    private mutating func hold(_ departure: PusherWebhookEvent, causedBy event: PresenceEvent, at now: MonotonicTime) {
+    private mutating func hold(_ departure: PusherWebhookEvent, causedBy update: Update, at now: MonotonicTime) {
         held[departure] = now + Self.grace
-        departures.append((Change(event: departure, node: event.nodeID, since: nil), now + Self.grace))
+        departures.append((Change(event: departure, node: update.node, since: nil), now + Self.grace))
     }
 
-    /// Removes and returns the changes whose delay is over.
-    mutating func removeDue(at now: MonotonicTime) -> [Change] {
-        var changes: [Change] = []
-        while let (change, due) = departures.first, due <= now || departures.count > Self.heldLimit {
-            departures.removeFirst()
-            guard held[change.event] == due else { continue }
-            held[change.event] = nil
-            changes.append(change)
-        }
-        guard countsDue <= now else { return changes }
+    /// Removes the oldest departure if its delay is over; otherwise returns nil. The result is empty if the client has
+    /// returned.
+    mutating func removeDueDeparture(at now: MonotonicTime) -> [Change]? {
+        guard let (change, due) = departures.first, due <= now || departures.count > Self.heldLimit else { return nil }
+        departures.removeFirst()
+        guard held[change.event] == due else { return [] }
+        held[change.event] = nil
+        return [change]
+    }
+
+    /// Removes and returns the subscription counts whose delay is over.
+    mutating func removeDueCounts(at now: MonotonicTime) -> [Change] {
+        guard countsDue <= now else { return [] }
         defer { (delayedCounts, countsDue) = ([:], now + Occupancy.countDelay) }
-        return changes + delayedCounts.sorted(byTopic: { $0.key }).map(\.value)
+        return delayedCounts.sorted(byTopic: { $0.key }).map(\.value)
     }
 }

@@ -9,9 +9,16 @@ import Model
 ///
 /// The webhooks for client events and cache misses are sent by the client's own node.
 package struct PusherWebhooks {
+    /// How many changes are processed from one call of ``advance(to:into:)`` to the next. Further changes wait. When a
+    /// node stops, all channels of its clients change at once.
+    private static let portion = 256
+
     private let origin: Origin
     private let startTime: WallTime
     private var peers: [Origin] = []
+    private var inbox: PusherWebhookInbox
+    /// What is left of the current portion.
+    private var budget = PusherWebhooks.portion
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
     /// Backup copies of pending events, keyed by fingerprint. Only the oldest node sends webhooks. An event is pending
@@ -39,31 +46,59 @@ package struct PusherWebhooks {
 
     /// - Parameters:
     ///   - apps: the apps that have a webhook.
-    ///   - queueBytes: the maximum size of each of an app's two queues.
+    ///   - queueBytes: the maximum size of each of an app's two queues. Unprocessed changes are compacted at this
+    ///     size.
     package init(apps: [PusherApp], origin: Origin, at now: WallTime, queueBytes: Int = 32 << 20) {
         self.origin = origin
         startTime = now
+        inbox = PusherWebhookInbox(compactingAtBytes: queueBytes)
         changes = PusherChannelChanges(apps: apps)
         let pairs = apps.map { ($0.settings.id, PusherWebhookQueue(app: $0, byteLimit: queueBytes)) }
         queues = Dictionary(pairs) { first, _ in first }
     }
 
     /// Whether a request is in flight or about to be sent.
-    package var isBusy: Bool { queues.values.contains(where: \.isBusy) }
+    package var isBusy: Bool { (isBehind && isSender) || queues.values.contains(where: \.isBusy) }
+
+    /// Whether changes may be waiting. The caller should serve its sockets, and then call ``advance(to:into:)``.
+    package var isBehind: Bool { budget == 0 }
 
     private var isSender: Bool { peers.allSatisfy { (origin.epoch, origin.node) < ($0.epoch, $0.node) } }
 
     package mutating func peersChanged(_ living: LivingPeers, at now: MonotonicTime, into effects: inout [Effect]) {
-        peers = living.runs
-        guard isSender else { return }
-        for event in standby.drain() { enqueue(event, at: now, into: &effects) }
+        inbox.append(peers: living.runs, at: now)
+        processChanges(at: now, into: &effects)
     }
 
     package mutating func presenceChanged(
         _ events: [PresenceEvent], at now: MonotonicTime, into effects: inout [Effect]
     ) {
-        for event in events {
-            for change in changes.apply(event, at: now) { route(change, at: now, into: &effects) }
+        for event in events { inbox.append(event, at: now) }
+        processChanges(at: now, into: &effects)
+        inbox.compactIfLong(subscriptions: changes.counts)
+    }
+
+    private mutating func processChanges(at now: MonotonicTime, into effects: inout [Effect]) {
+        while budget > 0, let next = nextChanges(at: now, into: &effects) {
+            budget -= 1
+            for change in next { route(change, at: now, into: &effects) }
+        }
+    }
+
+    /// Processes one due departure or one entry of the inbox. Returns nil if there is neither.
+    private mutating func nextChanges(
+        at now: MonotonicTime, into effects: inout [Effect]
+    ) -> [PusherChannelChanges.Change]? {
+        // A departure waits for the entries that arrived during its delay, because one of them may be the return.
+        if let due = changes.removeDueDeparture(at: inbox.oldestTime ?? now) { return due }
+        guard let entry = inbox.popFirst() else { return nil }
+        switch entry.item {
+        case .update(let update): return changes.apply(update, at: entry.time)
+        case .peers(let runs):
+            peers = runs
+            guard isSender else { return [] }
+            for event in standby.drain() { enqueue(event, at: now, into: &effects) }
+            return []
         }
     }
 
@@ -115,11 +150,14 @@ package struct PusherWebhooks {
         if !done.isEmpty { effects.append(.tell(peers.map(\.node), done: done)) }
     }
 
-    /// Does everything that is due, and starts requests. Call it several times a second.
+    /// Processes a portion of the changes that are due, and starts requests. Call it several times a second.
     package mutating func advance(to now: Now, into effects: inout [Effect]) {
-        for change in changes.removeDue(at: now.monotonic) { route(change, at: now.monotonic, into: &effects) }
+        budget = Self.portion
+        processChanges(at: now.monotonic, into: &effects)
+        for change in changes.removeDueCounts(at: now.monotonic) { route(change, at: now.monotonic, into: &effects) }
         standby.expire(at: now.monotonic)
-        doneEarly.expire(at: now.monotonic)
+        // A peer's report must not expire while its event waits to be processed.
+        doneEarly.expire(at: min(inbox.oldestTime ?? now.monotonic, changes.nextDeparture ?? now.monotonic))
         presumedGone.expire(at: now.monotonic)
         for app in queues.keys.sorted() {
             if let request = queues[app]?.nextRequest(from: origin, at: now) { effects.append(.post(request)) }
@@ -143,14 +181,14 @@ private struct RecentValues<Value> {
     mutating func insert(_ value: Value, for key: UInt64, at now: MonotonicTime) {
         values[key] = (value, now + lifetime)
         order.append((key, now + lifetime))
-        expire(at: now)
+        if order.count > Self.limit { _ = popFirst() }
     }
 
     /// Removes a key's value. Returns whether there was one.
     mutating func remove(_ key: UInt64) -> Bool { values.removeValue(forKey: key) != nil }
 
     mutating func expire(at now: MonotonicTime) {
-        while let first = order.first, first.expiry <= now || order.count > Self.limit { _ = popFirst() }
+        while let first = order.first, first.expiry <= now { _ = popFirst() }
     }
 
     /// Removes and returns all values, oldest first.
