@@ -1,9 +1,13 @@
 """Tests presence: all nodes list the same members, even after many joins and leaves. The members that were connected to
 a dead node disappear."""
 
+import json
 import random
 import time
 from collections import Counter
+from contextlib import ExitStack
+
+from websockets.sync.client import connect
 
 from cluster import eventually
 from live import LIMIT
@@ -141,3 +145,27 @@ def test_the_list_is_correct_after_ten_thousand_joins_and_leaves_and_a_killed_no
             elif frame["event"] == "leave":
                 assert who in account, f"{who} left without being there"
                 account.discard(who)
+
+
+def test_a_member_list_is_never_older_than_the_events_before_it(node, connect_client, topic):
+    """The race needs clients on several event loops. `ControlDriverTests` forces it."""
+
+    def send(name, method, **attributes):
+        sockets[name].send(json.dumps({"id": 1, "method": method, "attributes": {"topicName": name, **attributes}}))
+
+    with ExitStack() as stack:
+        sockets = {f"{topic}/{number}": stack.enter_context(connect(f"{node.url}/live")) for number in range(8)}
+        for name, socket in sockets.items():
+            connect_client(node).create(name)
+            send(name, "subscribe", presence=True)
+            while json.loads(socket.recv(LIMIT))["type"] != "presence":
+                pass
+        for state in range(400):
+            for name in sockets:
+                send(name, "presence")
+                send(name, "set-presence", state=state)
+            for socket in sockets.values():
+                frames = [json.loads(socket.recv(LIMIT)) for _ in range(3)]
+                first, last = (each for each in frames if each.get("method") != "set-presence")
+                assert first["type"] == "response" or last["data"]["members"][0].get("state") == state
+            time.sleep(0.011)  # a client may change its state 100 times per second

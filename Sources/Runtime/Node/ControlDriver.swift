@@ -378,20 +378,18 @@ package final class ControlDriver: Sendable {
 
     /// Runs `body` on the control loop, after all queued inputs. `answer` receives the result, or nil if ``end()`` was
     /// already called.
+    ///
+    /// The control plane stays locked until `answer` returns, so that no later effect overtakes the answer. For
+    /// example, a member list must reach a client before newer presence events. `answer` must not block.
     package func ask<Answer: Sendable>(
         _ body: @escaping @Sendable (ControlPlane) -> Answer, answer: @escaping @Sendable (Answer?) -> Void
     ) {
         submit {
             self.core.withLock { core in
                 self.drain(core)
-                return body(core.plane)
+                answer(body(core.plane))
             }
-        }.whenComplete { result in
-            switch result {
-            case .success(let value): answer(value)
-            case .failure: answer(nil)
-            }
-        }
+        }.whenFailure { _ in answer(nil) }
     }
 
     private func drain(_ core: Core) {

@@ -115,6 +115,27 @@ struct ControlDriverTests {
         }
     }
 
+    @Test("lets no later effect overtake an answer")
+    func answerOrder() async throws {
+        try await withBlockedLoop { driver, host, gate in
+            let (isAnswering, answerGate) = (LinkRecorder<Bool>(), LinkGate())
+            defer { answerGate.open() }
+            driver.ask(
+                { _ in true },
+                answer: { _ in
+                    isAnswering.record([true])
+                    answerGate.pass()
+                    host.delivered.record([0])
+                })
+            gate.open()
+            _ = try isAnswering.await("the answer is ready") { $0.first }
+            driver.applyOrPost([frame(1)])
+            answerGate.open()
+            let delivered = try host.delivered.await("the answer and the frame arrive") { $0.count == 2 ? $0 : nil }
+            #expect(delivered == [0, 1])
+        }
+    }
+
     @Test("leaves a large frame to its loop, and lets no later frame overtake it")
     func order() async throws {
         try await withBlockedLoop { driver, host, gate in
