@@ -18,6 +18,7 @@
  * | `subscribe`: name, `topic`, `options` | the application subscribes. Expected effects refer to the name |
  * | `unsubscribe`: name | the application ends the subscription with this name |
  * | `request`: name, `method`, `attributes`, `options` | the application calls any other method of the protocol |
+ * | `setPresence`: name, `topic`, `state` | the application sets its presence state |
  * | `authenticate`: token | the application sets a new token |
  * | `close` | the application closes the client |
  *
@@ -54,6 +55,7 @@ class Player {
     if ("received" in step) return ["received", JSON.stringify(this.resolved(step.received))];
     if ("closed" in step) return ["closed", ...step.closed];
     if ("authenticate" in step) return ["authenticate", step.authenticate];
+    if ("setPresence" in step) return ["setPresence", step.setPresence, step.topic, step.state];
     if ("close" in step) return ["close"];
     if ("unsubscribe" in step) return ["unsubscribe", "unsubscribed", this.calls.get(step.unsubscribe)];
     if ("request" in step) return ["request", step.request, step.method, step.attributes ?? {}, step.options];

@@ -54,6 +54,8 @@ class Player:
             return machine.closed, *step["closed"]
         if "authenticate" in step:
             return machine.authenticate, step["authenticate"]
+        if "setPresence" in step:
+            return machine.set_presence, step["setPresence"], step["topic"], step["state"]
         if "close" in step:
             return (machine.close,)
         if "unsubscribe" in step:

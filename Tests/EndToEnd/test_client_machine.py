@@ -44,7 +44,7 @@ def test_simulated_clients_neither_lose_nor_repeat_messages_and_complete_every_c
 FLAWS = {
     "JavaScript": {
         "uses the position of another subscription": ("subscriptions.js", "matching.some(isSubscribing)", "false"),
-        "gives an old subscription's messages to a new one": ("subscriptions.js", "(each) => each.live)", "Boolean)"),
+        "gives an old subscription's messages to a new one": ("subscriptions.js", ".filter((each) => each.live)", ""),
         "ignores other subscriptions": ("subscriptions.js", "overlapping(subscription).flat", "[subscription].flat"),
         "does not drop duplicates": ("subscriber.js", "messageId === undefined", "true"),
         "resends after new messages": ("outbox.js", "queued.unshift(", "queued.push("),

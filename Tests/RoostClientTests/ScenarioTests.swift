@@ -72,6 +72,9 @@ private struct Player {
         if let end = step["closed"]?.elements { return .closed(code: end[0].integer ?? 0, reason: end[1].string ?? "") }
         if let token = step["authenticate"] { return .authenticate(token.string) }
         if step["close"] != nil { return .close }
+        if let name = step["setPresence"]?.string, let state = step["state"] {
+            return .setPresence(CallID(add(name)), topic: step["topic"]?.string ?? "", state)
+        }
         let options = step["options"] ?? [:]
         let timeout = options["timeout"]?.integer.map { Duration.milliseconds($0) }
         if let name = step["unsubscribe"]?.string {
@@ -81,6 +84,7 @@ private struct Player {
             var subscriptionOptions = SubscriptionOptions()
             subscriptionOptions.since = options["since"]
             subscriptionOptions.timeout = timeout
+            subscriptionOptions.presence = options["presence"]?.bool ?? false
             for (key, value) in options["filters"]?.view.members() ?? [] {
                 subscriptionOptions.filters[key] = JSONValue(value)
             }

@@ -322,6 +322,7 @@ package struct Machine {
                 to: subscriptionRequest, outcome, failedAttempts: request.failedAttempts, &context)
         case .memberList(let topic, let listRequest):
             subscriptions.receivedMemberList(of: topic, listRequest: listRequest, outcome, &context)
+        case .presenceState(let topic): subscriptions.retryPresenceIfTransient(outcome, in: topic)
         case .discovery: updateDiscoveredNodes(outcome)
         case .ignored: break
         }

@@ -12,6 +12,8 @@ struct Request {
         case subscription(SubscriptionRequest)
         /// A request for a topic's members.
         case memberList(topic: String, listRequest: Int)
+        /// A request that restores this client's presence state.
+        case presenceState(topic: String)
         case discovery
         case ignored
     }

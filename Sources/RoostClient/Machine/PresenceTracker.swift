@@ -11,6 +11,8 @@ struct PresenceTracker {
     /// Identifies the in-flight request for the member list. Updates that arrive before the response are ignored,
     /// because the list in the response includes them.
     var listRequest: Int?
+    /// Whether sending the state or requesting the list has failed with a temporary error.
+    var isRetryPending = false
 
     /// Whether the topic has so many members that the node sends only a count instead of a list.
     var isCountOnly: Bool { count > members.count }

@@ -18,7 +18,7 @@ struct Subscriptions {
         .topicNotFound, "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", .timeout,
     ]
 
-    /// Whether any subscription has failed to resume and is waiting for a retry.
+    /// Whether any failed resume or presence request is waiting for a retry.
     private(set) var hasPendingRetries = false
     private var subscribers: [SubscriberID: Subscriber] = [:]
     private var subscriptions: [String: ServerSubscription] = [:]
@@ -136,11 +136,19 @@ struct Subscriptions {
         for id in subscribers.keys { subscribers[id]?.isLive = false }
     }
 
-    /// Retries the subscriptions that failed to resume. Called twice per second.
+    /// Retries failed resumes and presence requests. Called twice per second.
     mutating func retryResumes(_ context: inout MachineContext) {
         hasPendingRetries = false
         for subscription in subscriptionsInOrder where subscriptions[subscription.topic]?.isRetryPending == true {
             resume(subscription.topic, &context)
+        }
+        for subscription in subscriptionsInOrder where subscription.presence.isRetryPending {
+            guard subscription.subscribers.contains(where: { subscribers[$0]?.isLive == true }) else { continue }
+            if subscription.presence.listRequest == nil {
+                syncPresence(subscription.topic, &context)
+            } else {
+                hasPendingRetries = true
+            }
         }
     }
 
@@ -624,12 +632,21 @@ struct Subscriptions {
         guard let subscription = subscriptions[topic] else { return }
         let name = JSONValue(stringLiteral: topic)
         if subscriptions[topic]?.presence.clearTypists() == true { deliverToAll(topic, .typing([]), &context) }
+        subscriptions[topic]?.presence.isRetryPending = false
         if let state = subscription.presence.state {
-            context.sendInternal("set-presence", ["topicName": name, "state": state])
+            context.sendInternal(
+                "set-presence", ["topicName": name, "state": state], for: .presenceState(topic: topic))
         }
         lastNumber += 1
         subscriptions[topic]?.presence.listRequest = lastNumber
         context.sendInternal("presence", ["topicName": name], for: .memberList(topic: topic, listRequest: lastNumber))
+    }
+
+    /// Schedules another `syncPresence` if one of its requests has failed with a temporary error.
+    mutating func retryPresenceIfTransient(_ outcome: Result<JSONView?, RoostError>, in topic: String) {
+        guard case .failure(let error) = outcome, Self.transientErrors.contains(error.code) else { return }
+        subscriptions[topic]?.presence.isRetryPending = true
+        hasPendingRetries = true
     }
 
     mutating func receivedMemberList(
@@ -637,6 +654,7 @@ struct Subscriptions {
     ) {
         guard subscriptions[topic]?.presence.listRequest == listRequest else { return }
         subscriptions[topic]?.presence.listRequest = nil
+        retryPresenceIfTransient(outcome, in: topic)
         guard case .success(let data?) = outcome, let count = data["count"]?.integer else { return }
         let list = data["members"]?.elements().map(Member.init) ?? []
         guard

@@ -9,6 +9,7 @@ const TRANSIENT_ERRORS = ["TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ER
 const subscribersOf = (subscription) => [...(subscription?.subscribers ?? [])];
 /** Returns the subscribers that have a cursor to resume from. */
 const subscribersWithCursor = (subscription) => subscribersOf(subscription).filter((each) => each.hasCursor);
+const isLive = (subscription) => subscribersOf(subscription).some((each) => each.live);
 const hasCursor = (subscription) => subscribersWithCursor(subscription).length > 0;
 
 /**
@@ -40,6 +41,8 @@ export function createSubscriptions({
    * because a node may process them in any order, and the last request sets the topic's read position.
    */
   const queuedResumes = new Set();
+  /** Subscriptions whose `syncPresence` has failed with a temporary error. */
+  const presenceRetries = new Set();
 
   const createServerSubscription = (topic, group) => {
     const presence = createPresenceTracker(previousSessions);
@@ -116,10 +119,14 @@ export function createSubscriptions({
     }
   };
 
-  /** Tries failed resumes again. Called twice per second. */
+  /** Tries failed resumes and presence requests again. Called twice per second. */
   const retryResumes = () => {
     for (const subscription of queuedResumes) subscription.isRetryPending = false;
     sendQueuedSubscribes();
+    for (const subscription of [...presenceRetries]) {
+      if (!isLive(subscription)) presenceRetries.delete(subscription);
+      else if (!subscription.presence.listRequest) syncPresence(subscription);
+    }
   };
 
   // Frames
@@ -380,7 +387,7 @@ export function createSubscriptions({
   const storePresence = (topic, state) => {
     const subscription = subscriptions.get(topic);
     if (subscription) subscription.presence.state = state;
-    return subscription && !subscribersOf(subscription).some((each) => each.live);
+    return subscription && !isLive(subscription);
   };
 
   /**
@@ -389,14 +396,18 @@ export function createSubscriptions({
    */
   const syncPresence = (subscription) => {
     const { topic: topicName, presence } = subscription;
+    const { state } = presence;
+    const retryIfTransient = (error) => TRANSIENT_ERRORS.includes(error?.code) && presenceRetries.add(subscription);
+    presenceRetries.delete(subscription);
     if (presence.typists.size) deliverToAll(subscription, "onTyping", []);
     presence.typists.clear();
-    if (presence.state !== undefined) sendInternal("set-presence", { topicName, state: presence.state });
+    if (state !== undefined) sendInternal("set-presence", { topicName, state }, retryIfTransient);
     const listRequest = (presence.listRequest = {});
     sendInternal("presence", { topicName }, (error, list) => {
       if (presence.listRequest !== listRequest) return;
       presence.listRequest = undefined;
-      if (!error) deliverToAll(subscription, "onPresence", presence.replace(list));
+      if (error) retryIfTransient(error);
+      else deliverToAll(subscription, "onPresence", presence.replace(list));
     });
   };
 
@@ -415,6 +426,6 @@ export function createSubscriptions({
     frames,
     storePresence,
     endAll: () => [...subscriptions.values()].forEach((subscription) => end(subscription)),
-    hasPendingRetries: () => queuedResumes.size > 0,
+    hasPendingRetries: () => queuedResumes.size + presenceRetries.size > 0,
   };
 }

@@ -22,6 +22,8 @@ class PresenceTracker:
         #: Identifies the in-flight request for the member list. Updates that arrive before the response are ignored,
         #: because the list in the response includes them.
         self.list_request: object | None = None
+        #: Whether sending the state or requesting the list has failed with a temporary error.
+        self.is_retry_pending = False
 
     def replace(self, members: list[Member], count: int) -> dict[str, Any]:
         """

@@ -178,11 +178,16 @@ class Subscriptions:
                 subscriber.live = False
 
     def retry_resumes(self) -> None:
-        """Retries failed resumes. Called twice per second."""
+        """Retries failed resumes and presence requests. Called twice per second."""
         self.has_pending_retries = False
         for subscription in list(self._subscriptions.values()):
             if subscription.is_retry_pending:
                 self._resume(subscription)
+            if subscription.presence.is_retry_pending and any(each.live for each in subscription.subscribers):
+                if subscription.presence.list_request:
+                    self.has_pending_retries = True
+                else:
+                    self._sync_presence(subscription)
 
     # Frames
 
@@ -564,17 +569,24 @@ class Subscriptions:
         treats a new connection as a new member, and the list may have changed in the meantime.
         """
         presence, topic = subscription.presence, {"topicName": subscription.topic}
+        presence.is_retry_pending = False
+
+        def retry_if_transient(error: RoostError | None, *_: Any) -> None:
+            if error and error.code in TRANSIENT_ERRORS:
+                presence.is_retry_pending = self.has_pending_retries = True
+
         if presence.typists:
             presence.typists.clear()
             self._deliver_to_all(subscription, "typing", [])
         if presence.has_state:
-            self._machine.send_internal("set-presence", {**topic, "state": presence.state})
+            self._machine.send_internal("set-presence", {**topic, "state": presence.state}, retry_if_transient)
         request = presence.list_request = object()
 
         def on_response(error: RoostError | None, data: Any, failed_attempts: int) -> None:
             if presence.list_request is not request:
                 return
             presence.list_request = None
+            retry_if_transient(error)
             if not error:
                 self._deliver_to_all(
                     subscription, "presence", presence.replace(data.get("members") or [], data["count"])
