@@ -33,6 +33,7 @@ import { Roost } from "roost-client";
 import { usePresence, useTopic } from "roost-client/react";
 const [node, ...topics] = %s;
 const roost = new Roost({ nodes: node });
+window.roost = roost;
 const make = React.createElement;
 window.renders = []; // what each render showed
 window.heard = [];
@@ -217,6 +218,37 @@ def test_react_hooks_switch_topics_without_leaving_anything_behind(node, room, c
     browser.run(f"enter({json.dumps(topic)})")
     shows(browser, True, [topic], ["Ann"])
     assert browser.trouble == []
+
+
+@needs_npm
+@needs_chromium
+@needs_react
+def test_react_hooks_set_the_state_despite_late_replies_and_refusals(node, room, connect_client, browser, topic):
+    other = connect_client(node)
+    slow, last = f"{topic}/slow", f"{topic}/last"
+    for each in (topic, slow, last):
+        other.create(each)
+    other.publish(last, "last")
+    room(node, topic)
+    shows(browser, True, [], ["Ann"])
+    # The subscriptions to the slow topic complete right after the presence subscription to the last topic.
+    browser.run("""{
+        const subscribe = roost.subscribe.bind(roost);
+        window.held = [];
+        roost.subscribe = async (topic, options) => {
+          const subscription = await subscribe(topic, options);
+          if (topic.endsWith("/slow")) await new Promise((resolve) => held.push(resolve));
+          else if (options.onPresence) held.forEach((resolve) => resolve());
+          return subscription;
+        };
+    }""")
+    browser.run(f"enter({json.dumps(slow)})")
+    browser.until("held.length === 2")
+    browser.run(f"enter({json.dumps(last)})")
+    shows(browser, True, ["last"], ["Ann"])
+    browser.run("void (roost.setPresence = async () => { delete roost.setPresence; throw { code: 'INTERNAL_ERROR' } })")
+    browser.run(f"enter({json.dumps(topic)})")
+    shows(browser, True, [], ["Ann"])
 
 
 @needs_npm

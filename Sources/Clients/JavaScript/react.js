@@ -8,6 +8,9 @@ import { useEffect, useRef, useState } from "react";
 
 const NOTHING = { events: [], isLive: false, error: null };
 const NOBODY = { members: [], count: 0, typists: [], isLive: false, error: null };
+/** The errors after which `usePresence` sends its state again. */
+const BUSY_ERRORS = ["INTERNAL_ERROR", "RATE_LIMIT_EXCEEDED", "TIMEOUT", "OUTBOX_FULL"];
+const RETRY_DELAY_MS = 500;
 
 /** Subscribes to a topic while the component is mounted. Resubscribes when the topic, `since` or `filters` change. */
 export function useTopic(roost, topic, { limit = 1_000, onEvent, ...options } = {}) {
@@ -32,10 +35,17 @@ export function usePresence(roost, topic, state) {
   });
   const value = useSubscription(roost, topic, NOBODY, listeners, "", subscription);
   const text = JSON.stringify(state);
+  const live = value.isLive && subscription.current;
   useEffect(() => {
-    // Ignore failures: the subscription may have just ended.
-    if (value.isLive && text !== undefined) subscription.current?.setPresence(JSON.parse(text)).catch(() => {});
-  }, [value.isLive, text]);
+    if (!live || text === undefined) return undefined;
+    let isCurrent = true;
+    const send = () => isCurrent && live.setPresence(JSON.parse(text)).catch(({ code }) => {
+      // Ignore other failures: the subscription may have just ended.
+      if (BUSY_ERRORS.includes(code)) setTimeout(send, RETRY_DELAY_MS);
+    });
+    send();
+    return () => void (isCurrent = false);
+  }, [live, text]);
   // Ignore failures: the next keystroke repeats the call, and the typing indicator expires automatically.
   const [setTyping] = useState(() => (isTyping) => void subscription.current?.typing(isTyping).catch(() => {}));
   return { ...value, setTyping };
@@ -57,7 +67,7 @@ function useSubscription(roost, topic, empty, listeners, key, current = { curren
     update(() => empty);
     const subscribed = roost.subscribe(topic, { ...listeners(update), onEnd: ended, timeout: Infinity });
     subscribed.then((subscription) => {
-      current.current = subscription;
+      if (isMounted) current.current = subscription; // a late reply must not replace the next topic's subscription
       update(() => ({ isLive: true }));
     }, ended);
     return () => {
