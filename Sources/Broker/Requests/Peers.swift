@@ -16,6 +16,8 @@ package struct Peers {
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]
+    /// When this node last reached a node that it had lost; nil if it never has.
+    private(set) var lastRecovery: MonotonicTime?
 
     package init() {}
 
@@ -50,7 +52,7 @@ package struct Peers {
         for node in Set(runs.map(\.node)).subtracting(reached) where lostSince[node] == nil {
             lostSince[node] = now.wall
         }
-        for node in reached { lostSince[node] = nil }
+        for node in reached where lostSince.removeValue(forKey: node) != nil { lastRecovery = now.monotonic }
         unwritable = peers.unwritable
         stillHeard = peers.stillHeard
         defer { (runs, ended) = (Set(peers.runs), peers.ended) }

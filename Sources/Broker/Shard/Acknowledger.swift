@@ -2,6 +2,9 @@ import Model
 
 /// Holds replies back until their writes are on disk, or on a majority of the replicas.
 package final class Acknowledger {
+    /// A node waits 2 s for its peers to get a new topic. This is half of that, to allow for differing clocks.
+    private static let concurrencyWindow: Duration = .seconds(1)
+
     private let context: ShardContext
     private var acknowledgements: PendingAcknowledgements
 
@@ -35,7 +38,9 @@ package final class Acknowledger {
             guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
             context.sessions[sessionIndex].completeDeferredReply()
             if case .published(let topic, let receipt, let level) = reply {
-                if level == .replicated, let refusal = replacementRefusal(of: receipt, in: topic) {
+                if level == .replicated,
+                    let refusal = replacementRefusal(of: receipt, in: topic, publishedAt: entry.startTime)
+                {
                     return turn.refuse(refusal, entry.connection, entry.reference)
                 }
                 if entry.reference.wantsReply {
@@ -46,14 +51,22 @@ package final class Acknowledger {
         }
     }
 
-    /// Returns an error if another node has replaced the topic to which a message was added.
+    /// Returns an error if a message went to a deleted topic, although its publisher may have meant the new one.
     ///
-    /// The new topic may be older than the message, in which case the publisher meant the new one. A peer that has the
-    /// new topic sends it before it confirms the message. This loop may be behind, so it must ask the ledger.
-    private func replacementRefusal(of receipt: Receipt, in name: TopicName) -> Refusal? {
+    /// A peer that has the new topic sends it before it confirms the message. This loop may be behind, so it must ask
+    /// the ledger.
+    private func replacementRefusal(
+        of receipt: Receipt, in name: TopicName, publishedAt start: MonotonicTime
+    ) -> Refusal? {
         guard context.ledger.lastTopicChange > receipt.sequence, let topic = context.ledger.definition(of: name),
             topic.generation > receipt.partition.generation, topic.creator != context.ledger.origin
         else { return nil }
+        // The new topic's node waits for this one before it answers its client. If it was still waiting, the publish
+        // was concurrent, and counts as the earlier of the two. Refusing it would disconnect an MQTT publisher.
+        let recovery: MonotonicTime? = context.peers.lastRecovery
+        let wasCutOff: Bool = recovery.map { start < $0 + Self.concurrencyWindow } ?? false
+        let isRecent: Bool = receipt.time.wall - topic.created.wall < Self.concurrencyWindow
+        if isRecent, !wasCutOff, context.peers.reaches(topic.creator.node) { return nil }
         return .notReplicated(
             "topic \"\(name)\" was deleted and created again, and the new topic does not have this message")
     }
