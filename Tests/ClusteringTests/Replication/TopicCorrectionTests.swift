@@ -73,6 +73,21 @@ struct TopicCorrectionTests {
         #expect(!wasUnused)
     }
 
+    @Test("does not get a table's new permissions ahead of its rows")
+    mutating func changedTable() {
+        deleteTopics(andCreateAgain: false)
+        let wall = third.wall
+        _ = third.sequencer.create(
+            names[0], kind: .table, durability: .disk, owner: "ann", groups: [],
+            settings: TopicSettings(permission: .ownerOnly), at: wall, into: &third.batch)
+        _ = third.sequencer.change(names[0], retention: nil, permission: .standard, at: wall, into: &third.batch)
+        let records: [Record] = third.batch.map(\.record)
+        bench.right.act { _ = $1.ledger.admit(records) }
+        _ = publish(to: [names[0]])
+        bench.runUntilIdle()
+        #expect(bench.left.ledger.registry.topic(names[0])?.generation == 1)
+    }
+
     @Test("gets no early deletion if there is no new topic, so that its subscribers receive the last messages")
     mutating func deletionOnly() {
         deleteTopics(andCreateAgain: false)

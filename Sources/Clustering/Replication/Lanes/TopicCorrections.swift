@@ -36,10 +36,17 @@ struct TopicCorrections {
     mutating func check(_ message: Message, sequence: UInt64, ledger: any ReplicaLedger) {
         // Clients cannot publish to system topics, and a dead-letter topic must not arrive before its source.
         guard !message.topic.isSystem, nextTopics.count < Self.maximumTopics, !nextTopics.contains(message.topic),
-            let entry = ledger.topicEntry(message.topic), entry.ended >= message.generation, entry.live != nil
+            let entry = ledger.topicEntry(message.topic), entry.ended >= message.generation, Self.canSend(entry)
         else { return }
         nextTopics.insert(message.topic)
         nextFirstSequence = min(nextFirstSequence, sequence)
+    }
+
+    /// Whether a topic exists, and may overtake other records. A table whose settings have changed may not: if the
+    /// change granted access, the peer would show rows that were overwritten or deleted before it.
+    private static func canSend(_ entry: TopicEntry) -> Bool {
+        guard let topic = entry.live else { return false }
+        return topic.kind == .stream || entry.lastChange == nil
     }
 
     /// Ends the current round if the peer has received it, and starts the next.
@@ -48,7 +55,7 @@ struct TopicCorrections {
         guard round == nil, !nextTopics.isEmpty else { return }
         var items = Deque<LaneItem>()
         for name in nextTopics.sorted(byTopic: { $0 }) {
-            guard let entry = ledger.topicEntry(name), entry.live != nil else { continue }
+            guard let entry = ledger.topicEntry(name), Self.canSend(entry) else { continue }
             // A snapshot starts with the deletion. Send it last, so that the peer never finds the name unused.
             let snapshot: [LaneItem] = entry.snapshotChanges.map { LaneItem.snapshot(.topic($0.change), $0.stamp) }
             items.append(contentsOf: snapshot.dropFirst())
