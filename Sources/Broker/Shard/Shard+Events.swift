@@ -65,9 +65,10 @@ extension Shard {
         queries.closed(connection, &turn)
         closedSessions.removeFewFeeds(of: sessionIndex, &turn)
         presence.closed(connection, &turn)
-        for filter in session.subscriptions.keys.sorted() {
+        for filter in session.subscriptions.keys.filter({ !$0.hasWildcard }).sorted() {
             subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
         }
+        closedWildcards.removeSubscriptions(of: sessionIndex, &turn)
         closedSessions.remove(sessionIndex, &turn)
     }
 
@@ -76,15 +77,16 @@ extension Shard {
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
     /// Runs the next round of cleanup for closed sessions now, instead of in a later iteration of the event loop. Each
-    /// round removes some of their feeds (the delivery state for each topic), and some filters of their consumers.
+    /// round removes some of their feeds (the delivery state for each topic), and some of their filters.
     ///
     /// - Returns: false if there was nothing to clean up.
     package func freeClosedFeeds(into effects: inout [ShardEffect]) -> Bool {
-        guard !closedSessions.isEmpty || !closedConsumers.isEmpty else { return false }
+        guard !closedSessions.isEmpty || !closedConsumers.isEmpty || !closedWildcards.isEmpty else { return false }
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         closedSessions.roundIsDue(&turn)
         closedConsumers.roundIsDue(&turn)
+        closedWildcards.roundIsDue(&turn)
         return true
     }
 
@@ -193,6 +195,7 @@ extension Shard {
             case .parsedPage: catchUp.dropParsedPage()
             case .closedSessions: closedSessions.roundIsDue(&turn)
             case .closedConsumers: closedConsumers.roundIsDue(&turn)
+            case .closedWildcards: closedWildcards.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .instructions: sessionHandler.instructionsAreDue(&turn)

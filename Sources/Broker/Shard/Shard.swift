@@ -19,6 +19,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let catchUp: CatchUp
     let closedSessions: ClosedSessions
     let closedConsumers: ClosedConsumers
+    let closedWildcards: ClosedWildcards
     let history: HistoryHandler
     let retained: RetainedHandler
     let numbering: NumberingHandler
@@ -123,9 +124,11 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, consumers: consumers, acknowledger: acknowledger, saver: saver,
             memoryLimiter: memoryLimiter, loader: loader, consumerSender: consumerSender, sharing: sharing,
             consumerLifecycle: consumerLifecycle, groupMembers: groupMembers)
+        closedWildcards = ClosedWildcards(context: context, presence: presence)
         subscriptionLifecycle = SubscriptionLifecycle(
             context: context, topicWork: topicWork, authorizer: authorizer, monitoring: monitoring, feeds: feeds,
-            catchUp: catchUp, presence: presence, requests: requests, groupMembers: groupMembers)
+            catchUp: catchUp, presence: presence, requests: requests, groupMembers: groupMembers,
+            closedWildcards: closedWildcards)
         let topicUpdater = TopicUpdater(
             context: context, rowDeletions: rowDeletions, queries: queries, presence: presence, groups: groups,
             consumerHandler: consumerHandler, subscriptionLifecycle: subscriptionLifecycle)

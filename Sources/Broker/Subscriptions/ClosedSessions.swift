@@ -31,7 +31,7 @@ final class ClosedSessions {
         for topic in context.sessions[sessionIndex].feeds.keys.sorted() { _ = feeds.stop(sessionIndex, topic, &turn) }
     }
 
-    /// Removes a session that has no subscriptions left. If it still has feeds, they are removed in later rounds.
+    /// Removes a session whose subscriptions have ended. If it still has feeds, they are removed in later rounds.
     func remove(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let topics = context.sessions[sessionIndex].feeds.keys.sorted()
         guard !topics.isEmpty else { return context.sessions.remove(sessionIndex, &turn) }

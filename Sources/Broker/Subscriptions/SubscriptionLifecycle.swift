@@ -14,11 +14,12 @@ final class SubscriptionLifecycle {
     private let presence: PresenceHandler
     private let requests: RequestHandler
     private let groupMembers: GroupMemberHandler
+    private let closedWildcards: ClosedWildcards
 
     init(
         context: ShardContext, topicWork: TopicWork, authorizer: Authorizer, monitoring: MonitoringHandler,
         feeds: Feeds, catchUp: CatchUp, presence: PresenceHandler, requests: RequestHandler,
-        groupMembers: GroupMemberHandler
+        groupMembers: GroupMemberHandler, closedWildcards: ClosedWildcards
     ) {
         self.context = context
         self.topicWork = topicWork
@@ -29,6 +30,7 @@ final class SubscriptionLifecycle {
         self.presence = presence
         self.requests = requests
         self.groupMembers = groupMembers
+        self.closedWildcards = closedWildcards
     }
 
     /// Starts live delivery for a subscription that names a single topic. The client first receives the reply, then a
@@ -132,6 +134,7 @@ final class SubscriptionLifecycle {
 
     /// Registers a subscription. Returns the presence options of the subscription that it replaces.
     func register(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Command.PresenceOptions {
+        if task.filter.hasWildcard { closedWildcards.removeNextFilter(&turn) }
         let isReplacing = context.sessions[sessionIndex].subscriptions.containsWithoutCopying(task.filter)
         let old = isReplacing ? context.sessions[sessionIndex].subscriptions[existing: task.filter].occupancy : []
         presence.changeOccupancy(

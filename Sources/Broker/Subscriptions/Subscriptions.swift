@@ -70,6 +70,12 @@ package struct Subscriptions {
         return removed
     }
 
+    /// Removes a wildcard of a closed session. `remaining` holds the wildcards that this session has left.
+    mutating func remove(_ filter: TopicFilter, ofClosed id: ConnectionID, from remaining: inout SessionWildcards) {
+        remove(filter, of: id)
+        remaining.remove(filter, &quotas)
+    }
+
     private mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {
         count += 1
         guard filter.hasWildcard else { return }
@@ -94,7 +100,8 @@ package struct Subscriptions {
         waiting.removeValue(forKey: topic) ?? ConnectionList()
     }
 
-    /// The wildcards that match a topic, with the connections that have subscribed to them.
+    /// The wildcards that match a topic, with the connections that have subscribed to them. Some of these may have
+    /// closed (``ClosedWildcards``).
     func wildcards(matching topic: TopicName) -> [(filter: TopicFilter, value: ConnectionList)] {
         wildcards.matches(topic)
     }

@@ -1,0 +1,56 @@
+import Broker
+import Model
+import Testing
+
+@Suite("Sessions with wildcards that close together")
+struct ClosedWildcardTests {
+    private let bench = Bench()
+
+    /// Closes five sessions that each have the same 200 filters.
+    init() {
+        var clients: [ConnectionID] = []
+        for index in 0..<5 { clients.append(bench.open(UInt32(index))) }
+        for client in clients {
+            for number in 0..<200 {
+                bench.send(.follow("t/\(number)/#"), from: client)
+                bench.runUntilIdle()
+            }
+        }
+        for client in clients { bench.close(client) }
+    }
+
+    @Test("lose their wildcards over several turns")
+    func paced() {
+        #expect(bench.shard.sessionCount == 0 && bench.shard.subscriptionCount == 744)
+        bench.turn()
+        #expect(bench.shard.subscriptionCount == 488)
+        bench.runUntilIdle()
+        #expect(bench.shard.subscriptionCount == 0 && bench.announced.isEmpty)
+    }
+
+    @Test("can be freed without waiting for further turns")
+    func freedAtOnce() {
+        bench.run { shard, effects in
+            while shard.freeClosedFeeds(into: &effects) {}
+        }
+        #expect(bench.shard.subscriptionCount == 0)
+    }
+
+    @Test("pass no wildcard on to a session that reuses an index")
+    func reusedIndex() {
+        _ = bench.open(4)
+        bench.create("t/0/a")
+        #expect(bench.lists.isEmpty)
+    }
+
+    @Test("give up a wildcard for each new one, and leave the new one alone")
+    func bounded() {
+        let next = bench.open(4)
+        bench.send(.follow("t/0/#"), from: next)
+        #expect(bench.shard.subscriptionCount == 744)
+        bench.runUntilIdle()
+        bench.create("t/0/a")
+        #expect(bench.shard.subscriptionCount == 1)
+        #expect(Array(bench.lists.values) == [[next]])
+    }
+}
