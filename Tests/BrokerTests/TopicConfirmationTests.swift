@@ -145,6 +145,21 @@ struct TopicConfirmationTests {
         #expect(replies(left).count == 2)
     }
 
+    @Test("wait for a lagging or unreachable peer when a name is reused", arguments: [true, false])
+    func reusedName(isReachable: Bool) throws {
+        left.send(create(.standard), from: alice)
+        try exchange()
+        left.send(.destroyTopic(vault), from: alice)
+        try exchange(for: 2_100, recordsOf: [])
+        let peers = LivingPeers(runs: [right.ledger.home], unreachable: isReachable ? [] : [right.ledger.home.node])
+        left.run { $0.peersChanged(peers, at: left.now, into: &$1) }
+        left.send(create(.standard), from: alice)
+        try exchange(for: 1_900, recordsOf: [])
+        #expect(replies(left) == ["created vault", "destroyed vault"])
+        try exchange(for: 200, recordsOf: [])
+        #expect(replies(left) == ["created vault", "destroyed vault", "created vault"])
+    }
+
     @Test("do not confirm a private topic while a slow peer may have an earlier one", arguments: [true, false])
     func slowRival(catchesUp: Bool) throws {
         // After this write, the left node counts the right one as lagging.

@@ -1,5 +1,7 @@
 """Tests that messages are not lost while a node waits for a change to their topic."""
 
+import time
+
 import pytest
 
 from cluster import eventually
@@ -11,13 +13,25 @@ def generation(node, topic):
     return node.call("GET", f"/api/v1/topics/{topic}")[1].get("data", {}).get("generation")
 
 
-@pytest.mark.parametrize("backlog", [0, 16])
-def test_a_message_of_a_replaced_topic_is_not_confirmed(held_up, connect_client, backlog):
+def let_a_change_time_out(cluster, relay, client):
+    """Makes the client's node count the first node as lagging for 10 s, although the two are in contact again."""
+    relay.hold()
+    client.create("late")
+    relay.resume()
+    cluster.await_equal_vectors()
+    # The first node refuses such messages anyway for 1 s after it was cut off.
+    time.sleep(1.5)
+
+
+@pytest.mark.parametrize(("backlog", "is_lagging"), [(0, False), (16, False), (0, True)])
+def test_a_message_of_a_replaced_topic_is_not_confirmed(held_up, connect_client, backlog, is_lagging):
     cluster, relay = held_up
     late, owner = connect_client(cluster[0]), connect_client(cluster[1])
     owner.create("orders")
     owner.create("filler")
     cluster.await_equal_vectors()
+    if is_lagging:
+        let_a_change_time_out(cluster, relay, owner)
     relay.hold()
     # With a backlog, the late node gets its peers' acknowledgements long before the deletion.
     for _ in range(backlog):

@@ -2,9 +2,6 @@ import Model
 
 /// Holds replies back until their writes are on disk, or on a majority of the replicas.
 package final class Acknowledger {
-    /// A node waits 2 s for its peers to get a new topic. This is half of that, to allow for differing clocks.
-    private static let concurrencyWindow: Duration = .seconds(1)
-
     private let context: ShardContext
     private var acknowledgements: PendingAcknowledgements
 
@@ -63,9 +60,10 @@ package final class Acknowledger {
         else { return nil }
         // The new topic's node waits for this one before it answers its client. If it was still waiting, the publish
         // was concurrent, and counts as the earlier of the two. Refusing it would disconnect an MQTT publisher.
+        let window: Duration = TopicConfirmations.concurrencyWindow
         let recovery: MonotonicTime? = context.peers.lastRecovery
-        let wasCutOff: Bool = recovery.map { start < $0 + Self.concurrencyWindow } ?? false
-        let isRecent: Bool = receipt.time.wall - topic.created.wall < Self.concurrencyWindow
+        let wasCutOff: Bool = recovery.map { start < $0 + window } ?? false
+        let isRecent: Bool = receipt.time.wall - topic.created.wall < window
         if isRecent, !wasCutOff, context.peers.reaches(topic.creator.node) { return nil }
         return .notReplicated(
             "topic \"\(name)\" was deleted and created again, and the new topic does not have this message")

@@ -22,6 +22,10 @@ import Model
 /// can make a peer unreachable for a while, just by keeping it busy. It can even get a peer declared dead by flooding
 /// its gossip port, so the write also waits for dead peers until they have been silent for 8 s. By then, a
 /// stalled peer refuses writes.
+///
+/// A write that *reuses a name* creates a topic that has existed before. It waits only for the usual timeout, but skips
+/// no peer that may be serving clients. Such a peer still adds messages to the old topic. It may confirm them only
+/// while the creation is unanswered (``concurrencyWindow``).
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that wait for the next round of confirmation, because the current round had already begun.
@@ -38,12 +42,15 @@ struct TopicConfirmations {
 
     /// How long to wait for the peers to confirm a write. Slower peers are skipped.
     private static let timeout = Duration.seconds(2)
+    /// For this long after a topic was created again, a node that lacks the topic may assume that the creator is still
+    /// waiting for its reply. The other half of the timeout allows for differing clocks.
+    static let concurrencyWindow: Duration = timeout / 2
     /// How long to wait for the peers to confirm a write that restricts access. After this time, the write fails.
     private static let restrictionTimeout = Duration.seconds(10)
     /// How long writes skip a peer's confirmation after that peer has timed out. Without this grace period, a peer with
     /// a full disk would delay every write.
     ///
-    /// A write that restricts access never skips a live peer.
+    /// A write that restricts access or reuses a name never skips a live peer.
     private static let laggingTime = Duration.seconds(10)
     /// No node waits for another origin's record that is older than this. It may no longer know the position of that
     /// origin, because the log forgets old epochs.
@@ -67,6 +74,12 @@ struct TopicConfirmations {
         fileprivate var restrictsAccess: Bool {
             guard case .topicCreated = reply else { return removesRights }
             return topic.definition.settings.permission.isPrivate
+        }
+
+        /// Whether the write also waits for peers that are lagging or unreachable.
+        fileprivate var awaitsAllPeers: Bool {
+            if case .topicCreated = reply, topic.definition.generation > 1 { return true }
+            return restrictsAccess
         }
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
@@ -95,6 +108,7 @@ struct TopicConfirmations {
         let creators: [Origin: UInt64]
         let start: MonotonicTime
         let restrictsAccess: Bool
+        let awaitsAllPeers: Bool
         /// The peers that this round is still waiting for. Each peer goes through two stages:
         ///
         /// 1. The value is nil: the peer has not yet confirmed that it has this node's records up to `position`.
@@ -112,7 +126,7 @@ struct TopicConfirmations {
 
     /// Whether a write must wait, either for peers or behind earlier writes.
     func delays(_ write: Write, _ peers: Peers) -> Bool {
-        !latest.isEmpty || !peers.asked(restrictsAccess: write.restrictsAccess).isEmpty
+        !latest.isEmpty || !peers.asked(all: write.awaitsAllPeers).isEmpty
     }
 
     /// Queues a topic's creation, change or deletion. The peers are asked to confirm it in the next round of
@@ -152,7 +166,7 @@ struct TopicConfirmations {
     /// - Returns: the changes that the round covered, if the round has now ended. Otherwise an empty array.
     mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
         var current = round ?? askPeers(on: loop, peers, ledger, &turn)
-        let asked = peers.asked(restrictsAccess: current.restrictsAccess)
+        let asked = peers.asked(all: current.awaitsAllPeers)
         current.unconfirmed = current.unconfirmed.filter { node, progress in
             asked.contains(node) && progress.map { $0.isAhead(of: ledger) } ?? true
         }
@@ -209,7 +223,8 @@ struct TopicConfirmations {
         let now = turn.now.monotonic
         lagging = lagging.filter { $0.value > now }
         let restrictsAccess = waiting.contains { $0.restrictsAccess }
-        let awaited = peers.asked(restrictsAccess: restrictsAccess).filter { restrictsAccess || lagging[$0] == nil }
+        let awaitsAllPeers = waiting.contains { $0.awaitsAllPeers }
+        let awaited = peers.asked(all: awaitsAllPeers).filter { awaitsAllPeers || lagging[$0] == nil }
         var creators: [Origin: UInt64] = [:]
         for write in waiting where write.restrictsAccess {
             guard turn.now.wall < write.topic.definition.created.wall + Self.maximumAge else { continue }
@@ -220,16 +235,14 @@ struct TopicConfirmations {
         return Round(
             id: RequestID(origin: ledger.origin, loop: loop, number: turn.nextNumber()), writes: waiting,
             position: ledger.registryPosition(of: ledger.origin), creators: creators,
-            start: now, restrictsAccess: restrictsAccess,
+            start: now, restrictsAccess: restrictsAccess, awaitsAllPeers: awaitsAllPeers,
             unconfirmed: Dictionary(uniqueKeysWithValues: awaited.map { ($0, nil) }))
     }
 }
 
 extension Peers {
-    /// The peers that must confirm a write.
-    fileprivate func asked(restrictsAccess: Bool) -> Set<NodeID> {
-        restrictsAccess ? possiblyServing : Set(reachable)
-    }
+    /// The peers that must confirm a write: all that may be serving clients, or only the reachable ones.
+    fileprivate func asked(all: Bool) -> Set<NodeID> { all ? possiblyServing : Set(reachable) }
 }
 
 extension TopicDefinition {
