@@ -354,6 +354,25 @@ def test_mqtt_properties_are_not_encoded_for_each_subscriber(one_loop, packet_li
             client.close()
 
 
+def test_an_escaped_name_is_not_decoded_for_each_mqtt_subscriber(one_loop):
+    def cost_of(name):
+        def deliver():
+            for _ in range(5):
+                assert publisher.publish(name, b"x") == 0
+            for subscriber in subscribers:
+                assert [subscriber.message().topic for _ in range(5)] == [name] * 5
+
+        with contextlib.ExitStack() as stack:
+            publisher, *subscribers = [
+                stack.enter_context(contextlib.closing(mqtt.Client(one_loop))) for _ in range(300)
+            ]
+            for subscriber in subscribers:
+                assert subscriber.subscribe(name, 1) == 1
+            return min(cpu_seconds(one_loop, deliver) for _ in range(3))
+
+    assert cost_of("a\u0301/" * 28) < 3 * cost_of("abc/" * 28)
+
+
 def test_repeated_mqtt_filters_take_little_memory(one_loop):
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(contextlib.closing(mqtt.Client(one_loop))) for _ in range(60)]

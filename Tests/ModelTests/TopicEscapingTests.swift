@@ -31,6 +31,15 @@ struct TopicEscapingTests {
         }
     }
 
+    @Test("does not confuse two spellings of a name, however often they are unescaped")
+    func spellings() throws {
+        let (composed, decomposed) = (try TopicName("%2C\u{E9}"), try TopicName("%2Ce\u{301}"))
+        for _ in 0..<2 {
+            #expect(composed.unescaped.hasSameBytes(as: ",\u{E9}"))
+            #expect(decomposed.unescaped.hasSameBytes(as: decomposed.text))
+        }
+    }
+
     /// Topics are stored under these names, so the names must never change.
     @Test(
         "cuts a long name between code points, and ends it with a hash",

@@ -46,6 +46,10 @@ extension TopicName {
     /// The original name that was passed to ``init(escaping:)``. It cannot be restored if ``isShortened`` is true.
     package var unescaped: String {
         guard text.utf8.contains(UInt8(ascii: "%")) else { return text }
+        return UnescapedNames.shared.name(of: self) { decodeEscapes() }
+    }
+
+    private func decodeEscapes() -> String {
         var bytes: [UInt8] = []
         var rest = Array(text.utf8)[...]
         while let byte = rest.popFirst() {
