@@ -7,9 +7,6 @@ import Model
 /// limits of one *round*, and the remaining filters are removed in later rounds. Until then, those filters deliver
 /// nothing, because ``Consumers`` no longer knows their consumer.
 final class ClosedConsumers {
-    /// How many filters are removed before the event loop serves its sockets again.
-    private static let filtersPerRound = 256
-
     private struct Entry {
         let id: ConsumerID
         let key: ConsumerKey
@@ -22,10 +19,9 @@ final class ClosedConsumers {
     private let consumers: Consumers
     /// The closed consumers that still have filters, oldest first. See ``removeNextFilter(_:)`` for its bound.
     private var queue = Deque<Entry>()
-    private var filterBudget: Int = ClosedConsumers.filtersPerRound
+    private var rounds = RemovalRounds(.closedConsumers)
     /// How many more topic names may be checked in this round to start the pending subscriptions of closing consumers.
     private(set) var nameBudget: Int
-    private var isRoundScheduled = false
 
     init(context: ShardContext, consumers: Consumers) {
         self.context = context
@@ -39,7 +35,7 @@ final class ClosedConsumers {
     /// Subtracts from ``nameBudget`` until the next round.
     func charge(names count: Int, _ turn: inout Turn) {
         nameBudget -= count
-        scheduleRound(&turn)
+        rounds.scheduleNext(&turn)
     }
 
     /// Ends all subscriptions of a closing consumer. It leaves its groups at once, so that they stop assigning to it.
@@ -69,23 +65,12 @@ final class ClosedConsumers {
 
     /// Renews the limits, and removes more filters.
     func roundIsDue(_ turn: inout Turn) {
-        isRoundScheduled = false
-        filterBudget = Self.filtersPerRound
+        rounds.start()
         nameBudget = context.settings.topics.namesPerTurn
         removeFilters(&turn)
     }
 
     private func removeFilters(_ turn: inout Turn) {
-        while filterBudget > 0, !queue.isEmpty {
-            filterBudget -= 1
-            removeNextFilter(&turn)
-        }
-        if !queue.isEmpty { scheduleRound(&turn) }
-    }
-
-    private func scheduleRound(_ turn: inout Turn) {
-        guard !isRoundScheduled else { return }
-        isRoundScheduled = true
-        turn.schedule(.closedConsumers, at: turn.now.monotonic + TopicWork.pause)
+        while !queue.isEmpty, rounds.admitRemoval(&turn) { removeNextFilter(&turn) }
     }
 }

@@ -6,9 +6,6 @@ import Model
 /// A wildcard that waits for its removal delivers nothing, because ``Sessions`` no longer knows its connection. But
 /// topics are still matched against it, so it still counts towards its user's ``WildcardQuotas``.
 final class ClosedWildcards {
-    /// How many filters are removed before the event loop serves its sockets again. All sessions share this limit.
-    private static let filtersPerRound = 256
-
     private struct Entry {
         let participant: Participant
         let address: AddressKey
@@ -22,8 +19,8 @@ final class ClosedWildcards {
     private let presence: PresenceHandler
     /// The closed sessions that still have filters, oldest first. See ``removeNextFilter(_:)`` for its bound.
     private var queue = Deque<Entry>()
-    private var budget: Int = ClosedWildcards.filtersPerRound
-    private var isRoundScheduled = false
+    /// All sessions share the limit of a round.
+    private var rounds = RemovalRounds(.closedWildcards)
 
     init(context: ShardContext, presence: PresenceHandler) {
         self.context = context
@@ -66,18 +63,11 @@ final class ClosedWildcards {
 
     /// Renews the limit, and removes more filters.
     func roundIsDue(_ turn: inout Turn) {
-        isRoundScheduled = false
-        budget = Self.filtersPerRound
+        rounds.start()
         removeFilters(&turn)
     }
 
     private func removeFilters(_ turn: inout Turn) {
-        while budget > 0, !queue.isEmpty {
-            budget -= 1
-            removeNextFilter(&turn)
-        }
-        guard !queue.isEmpty, !isRoundScheduled else { return }
-        isRoundScheduled = true
-        turn.schedule(.closedWildcards, at: turn.now.monotonic + TopicWork.pause)
+        while !queue.isEmpty, rounds.admitRemoval(&turn) { removeNextFilter(&turn) }
     }
 }
