@@ -5,7 +5,9 @@ extension Log {
     ///
     /// After a clean ``close()``, this method loads the saved indexes. Otherwise it rebuilds them by reading every
     /// segment. It skips damaged parts, and truncates an unfinished write at the end.
-    /// It throws ``LogError/checkpointLost(file:)`` rather than open a log that has forgotten topics or permissions.
+    ///
+    /// It throws ``LogError/checkpointLost(file:)`` if the checkpoint is damaged and the segments cannot replace it. A
+    /// missing checkpoint is noticed only if a segment's header shows that the log was compacted.
     ///
     /// - Parameter now: the current time. If it is set, ``Recovered/recent`` leaves out messages that are more than
     ///   ``LogSettings/duplicateWindow`` older than the newest message. A message dated after `now` does not count as
