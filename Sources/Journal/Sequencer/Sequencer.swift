@@ -195,6 +195,11 @@ package struct Sequencer: Sendable {
         guard let last = entry.lastChange, last.stamp.origin != origin, last.revision > 0, let topic = entry.live,
             restated[topic.name] != last.stamp
         else { return }
+        // A copy can overtake the deletion of a row on another node. If it granted access, it would expose that row. So
+        // copy a table's settings only if they may have taken the right to read from someone.
+        if topic.kind == .table {
+            guard topic.settings.permission.isPrivate, RevisionStep.includesRemoval(last.revision) else { return }
+        }
         restated[topic.name] = last.stamp
         _ = write(
             .changed(

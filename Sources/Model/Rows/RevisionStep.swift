@@ -21,6 +21,9 @@ package enum RevisionStep: Sendable {
     /// count as one too.
     package static func includesRemovalByUser(_ revision: UInt64) -> Bool { revision % ownerStep >= userStep }
 
+    /// Whether a revision includes any removal. A million ordinary writes count as one too.
+    package static func includesRemoval(_ revision: UInt64) -> Bool { revision >= userStep }
+
     /// The revision that follows `known`.
     package func revision(after known: UInt64) -> UInt64 {
         guard known < Self.limit else { return known + 1 }

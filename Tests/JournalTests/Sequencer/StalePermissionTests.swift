@@ -25,11 +25,12 @@ struct StalePermissionTests {
         }
 
         mutating func create(
-            _ name: TopicName, _ durability: TopicDefinition.Durability = .disk, source: TopicDefinition? = nil
+            _ name: TopicName, _ durability: TopicDefinition.Durability = .disk, source: TopicDefinition? = nil,
+            kind: TopicDefinition.Kind = .stream, permission: PermissionMask = .standard
         ) throws {
             _ = try sequencer.create(
-                name, kind: .stream, durability: durability, owner: "ann", groups: [], settings: TopicSettings(),
-                source: source, at: wall, into: &batch
+                name, kind: kind, durability: durability, owner: "ann", groups: [],
+                settings: TopicSettings(permission: permission), source: source, at: wall, into: &batch
             ).get()
         }
 
@@ -82,6 +83,28 @@ struct StalePermissionTests {
         stale.admit(changer.ownRecords)
         changer.admit(publisher.ownRecords)
         for node in [publisher, changer, stale] { #expect(node.sequencer.registry == original) }
+    }
+
+    @Test(
+        "learns from a third node that a table has lost readers, but not that it has gained some",
+        arguments: [
+            (PermissionMask.ownerOnly, [PermissionMask.standard], false),
+            (PermissionMask.ownerOnly, [PermissionMask(guest: [], owner: .all, group: .read)], false),
+            (PermissionMask.ownerOnly, [PermissionMask.adminsOnly, PermissionMask.standard], false),
+            (PermissionMask.standard, [PermissionMask.ownerOnly], true),
+        ])
+    func changedTable(first: PermissionMask, later: [PermissionMask], isCopied: Bool) throws {
+        var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
+        try changer.create(topic, kind: .table, permission: first)
+        let results = try TopicName("results")
+        try changer.create(results)
+        stale.admit(changer.ownRecords)
+        for mask in later { try changer.setPermission(mask, of: topic) }
+        publisher.admit(changer.ownRecords)
+        try publisher.publish(to: results, governedBy: [topic])
+        stale.admit(publisher.ownRecords)
+        let expected: PermissionMask? = isCopied ? later.last : first
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == expected)
     }
 
     @Test("does not bring back the old permissions when it changes the retention", arguments: [1, 5])
