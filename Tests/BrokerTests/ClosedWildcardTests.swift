@@ -36,6 +36,27 @@ struct ClosedWildcardTests {
         #expect(bench.shard.subscriptionCount == 0)
     }
 
+    @Test("cause only a temporary error while their wildcards count towards the user's quota")
+    func quota() {
+        func follow(levels: Int, from client: ConnectionID) -> String {
+            bench.send(.follow(String(repeating: "a/", count: levels - 1) + "+"), from: client)
+            bench.runUntilIdle()
+            return bench.lines(client).last ?? ""
+        }
+        bench.runUntilIdle()
+        let (many, deep, next) = (bench.open(5), bench.open(6), bench.open(7))
+        for number in 0..<2_000 {
+            bench.send(.follow("t/\(number)/#"), from: many)
+            bench.runUntilIdle()
+        }
+        for levels in 100..<118 { _ = follow(levels: levels, from: deep) }
+        #expect(follow(levels: 120, from: next).hasPrefix("refused INVALID_MESSAGE"))
+        for client in [many, deep] { bench.close(client) }
+        #expect(follow(levels: 120, from: next) == Words.of(Reply.refused(.loopIsBehind)))
+        _ = follow(levels: 120, from: next)
+        #expect(bench.shard.subscriptionCount == 1)
+    }
+
     @Test("pass no wildcard on to a session that reuses an index")
     func reusedIndex() {
         _ = bench.open(4)

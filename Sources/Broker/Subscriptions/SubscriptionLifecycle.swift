@@ -120,7 +120,8 @@ final class SubscriptionLifecycle {
         if task.filter.hasWildcard {
             let (user, quotas) = (context.sessions[sessionIndex].principal.user, context.subscriptions.quotas)
             if let refusal = context.sessions[sessionIndex].wildcards.refusal(of: task.filter, for: user, quotas) {
-                return refusal
+                // The wildcards of closed sessions count until they are removed, so a retry may succeed.
+                return closedWildcards.isEmpty ? refusal : .loopIsBehind
             }
         }
         let address = context.sessions[sessionIndex].address
