@@ -1,12 +1,12 @@
 """Well-behaved clients that run while other clients misbehave."""
 
-import ctypes
 import itertools
 import re
 import threading
 import time
 from pathlib import Path
 
+from cluster import process_cpu_seconds
 from live import LIMIT, Live, Refused
 
 MEBIBYTE = 1 << 20
@@ -23,11 +23,9 @@ def memory(node, field="RssAnon"):
 
 def cpu_seconds(node, action):
     """Calls `action`, and returns the CPU time that the node has used meanwhile. It excludes waits for a busy CPU."""
-    clock = ctypes.c_int()
-    assert ctypes.CDLL(None).clock_getcpuclockid(node.process.pid, ctypes.byref(clock)) == 0
-    before = time.clock_gettime(clock.value)
+    before = process_cpu_seconds(node.process.pid)
     action()
-    return time.clock_gettime(clock.value) - before
+    return process_cpu_seconds(node.process.pid) - before
 
 
 class Bystanders:

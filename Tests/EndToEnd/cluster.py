@@ -45,6 +45,12 @@ def _fast_folder():
 FOLDER = _fast_folder()
 
 
+def process_cpu_seconds(pid):
+    """The CPU time that a process has used so far. Unlike /proc/<pid>/stat, it is not rounded to steps of 10 ms."""
+    # This is how clock_getcpuclockid(3) computes the id of a process's clock. Python lacks this function.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def eventually(what, check, limit=AGREE_LIMIT):
     """Calls `check` until it returns a true value, and returns this value. Fails after `limit` seconds."""
     start = time.monotonic()

@@ -19,7 +19,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "Tests" / "EndToEnd"))
 
-from cluster import LIMIT, Cluster, eventually, free_port  # noqa: E402
+from cluster import LIMIT, Cluster, eventually, free_port, process_cpu_seconds  # noqa: E402
 from compare import add_selection_options, is_selected  # noqa: E402
 from servers import Nats, first_match  # noqa: E402
 
@@ -124,11 +124,7 @@ def bytes_written(pid):
 
 
 def cpu_seconds(pids):
-    ticks = 0
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(map(process_cpu_seconds, pids))
 
 
 def connect(address):

@@ -14,7 +14,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "Tests" / "EndToEnd"))
 
-from cluster import BINARY, free_port  # noqa: E402
+from cluster import BINARY, free_port, process_cpu_seconds  # noqa: E402
 from publishers import LivePublisher, MQTTPublisher, NatsPublisher, NchanPublisher, PlainPublisher  # noqa: E402
 
 READY_LIMIT = 60
@@ -91,8 +91,7 @@ class Server:
 
     def cpu_seconds(self):
         """The CPU time so far, also of threads that have ended."""
-        # This is how clock_getcpuclockid(3) computes the id of a process's clock. Python lacks this function.
-        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids())
+        return sum(map(process_cpu_seconds, self.pids()))
 
     def user_seconds(self):
         """The part of the CPU time that was spent outside the kernel, in steps of one clock tick."""
