@@ -36,24 +36,28 @@ struct ClosedWildcardTests {
         #expect(bench.shard.subscriptionCount == 0)
     }
 
-    @Test("cause only a temporary error while their wildcards count towards the user's quota")
-    func quota() {
-        func follow(levels: Int, from client: ConnectionID) -> String {
-            bench.send(.follow(String(repeating: "a/", count: levels - 1) + "+"), from: client)
+    @Test("make the error for a full quota temporary, but only for their own user", arguments: [true, false])
+    func quota(closesOwnSession: Bool) {
+        func follow(_ filter: String, from client: ConnectionID) -> String {
+            bench.send(.follow(filter), from: client)
             bench.runUntilIdle()
             return bench.lines(client).last ?? ""
         }
+        func filter(levels: Int) -> String { String(repeating: "a/", count: levels - 1) + "+" }
         bench.runUntilIdle()
-        let (many, deep, next) = (bench.open(5), bench.open(6), bench.open(7))
-        for number in 0..<2_000 {
-            bench.send(.follow("t/\(number)/#"), from: many)
-            bench.runUntilIdle()
+        let stranger = bench.open(5, Principal(user: "eve", roles: ["user"]))
+        let (earlier, next) = (bench.open(6), bench.open(7))
+        for number in 0..<2_000 { _ = follow("t/\(number)/#", from: stranger) }
+        for levels in 100..<118 { _ = follow(filter(levels: levels), from: earlier) }
+        bench.close(stranger)
+        if closesOwnSession { bench.close(earlier) }
+        let reply: String = follow(filter(levels: 120), from: next)
+        guard closesOwnSession else {
+            #expect(reply.hasPrefix("refused INVALID_MESSAGE"))
+            return
         }
-        for levels in 100..<118 { _ = follow(levels: levels, from: deep) }
-        #expect(follow(levels: 120, from: next).hasPrefix("refused INVALID_MESSAGE"))
-        for client in [many, deep] { bench.close(client) }
-        #expect(follow(levels: 120, from: next) == Words.of(Reply.refused(.loopIsBehind)))
-        _ = follow(levels: 120, from: next)
+        #expect(reply == Words.of(Reply.refused(.loopIsBehind)))
+        _ = follow(filter(levels: 120), from: next)
         #expect(bench.shard.subscriptionCount == 1)
     }
 

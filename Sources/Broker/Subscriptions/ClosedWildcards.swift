@@ -19,6 +19,8 @@ final class ClosedWildcards {
     private let presence: PresenceHandler
     /// The closed sessions that still have filters, oldest first. See ``removeNextFilter(_:)`` for its bound.
     private var queue = Deque<Entry>()
+    /// How many entries of `queue` each user has.
+    private var entryCounts: [String: Int] = [:]
     /// All sessions share the limit of a round.
     private var rounds = RemovalRounds(.closedWildcards)
 
@@ -29,6 +31,9 @@ final class ClosedWildcards {
 
     /// Whether no closed session has wildcards.
     var isEmpty: Bool { queue.isEmpty }
+
+    /// Whether a closed session of this user still has wildcards.
+    func hasWildcards(of user: String) -> Bool { entryCounts[user] != nil }
 
     /// Ends the subscriptions of a closing session, which must have only wildcards left. Remove the session next.
     func removeSubscriptions(of sessionIndex: SessionIndex, _ turn: inout Turn) {
@@ -43,6 +48,7 @@ final class ClosedWildcards {
             Entry(
                 participant: session.participant, address: session.address, subscriptions: session.subscriptions,
                 wildcards: session.wildcards))
+        entryCounts[session.participant.user, default: 0] += 1
         removeFilters(&turn)
     }
 
@@ -58,7 +64,9 @@ final class ClosedWildcards {
             presence.unsubscribed(filter, removed, participant, at: entry.address, &turn)
             if removed.holdsInterest { context.subscriptions.releaseInterest(in: filter, &turn) }
         }
-        if !entry.filters.isEmpty { queue.prepend(entry) }
+        guard entry.filters.isEmpty else { return queue.prepend(entry) }
+        let remaining: Int = entryCounts[entry.participant.user, default: 1] - 1
+        entryCounts[entry.participant.user] = remaining > 0 ? remaining : nil
     }
 
     /// Renews the limit, and removes more filters.

@@ -120,8 +120,9 @@ final class SubscriptionLifecycle {
         if task.filter.hasWildcard {
             let (user, quotas) = (context.sessions[sessionIndex].principal.user, context.subscriptions.quotas)
             if let refusal = context.sessions[sessionIndex].wildcards.refusal(of: task.filter, for: user, quotas) {
-                // The wildcards of closed sessions count until they are removed, so a retry may succeed.
-                return closedWildcards.isEmpty ? refusal : .loopIsBehind
+                // The wildcards of the user's closed sessions count until they are removed, so a retry may succeed.
+                let isUserLimit: Bool = context.sessions[sessionIndex].wildcards.hasRoom(for: task.filter)
+                return isUserLimit && closedWildcards.hasWildcards(of: user) ? .loopIsBehind : refusal
             }
         }
         let address = context.sessions[sessionIndex].address
