@@ -196,7 +196,8 @@ package struct Sequencer: Sendable {
             restated[topic.name] != last.stamp
         else { return }
         // A copy can overtake the deletion of a row on another node. If it granted access, it would expose that row. So
-        // copy a table's settings only if they may have taken the right to read from someone.
+        // copy a table's settings only if they may have taken the right to read from someone. A grant after an earlier
+        // removal is still copied if the table stays private, because a peer may have missed that removal.
         if topic.kind == .table {
             guard topic.settings.permission.isPrivate, RevisionStep.includesRemoval(last.revision) else { return }
         }

@@ -21,8 +21,10 @@ package enum RevisionStep: Sendable {
     /// count as one too.
     package static func includesRemovalByUser(_ revision: UInt64) -> Bool { revision % ownerStep >= userStep }
 
-    /// Whether a revision includes any removal. A million ordinary writes count as one too.
-    package static func includesRemoval(_ revision: UInt64) -> Bool { revision >= userStep }
+    /// Whether a revision includes any removal. Half a million ordinary writes count as one too.
+    ///
+    /// The threshold is below the smallest step, because each copy of a topic's settings has a slightly lower revision.
+    package static func includesRemoval(_ revision: UInt64) -> Bool { revision >= userStep / 2 }
 
     /// The revision that follows `known`.
     package func revision(after known: UInt64) -> UInt64 {

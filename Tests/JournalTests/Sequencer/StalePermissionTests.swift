@@ -86,12 +86,13 @@ struct StalePermissionTests {
     }
 
     @Test(
-        "learns from a third node that a table has lost readers, but not that it has gained some",
+        "gets a table's settings from a third node only if the table is private and has lost rights",
         arguments: [
             (PermissionMask.ownerOnly, [PermissionMask.standard], false),
             (PermissionMask.ownerOnly, [PermissionMask(guest: [], owner: .all, group: .read)], false),
             (PermissionMask.ownerOnly, [PermissionMask.adminsOnly, PermissionMask.standard], false),
             (PermissionMask.standard, [PermissionMask.ownerOnly], true),
+            (PermissionMask.standard, [.ownerOnly, PermissionMask(guest: [], owner: .all, group: .read)], true),
         ])
     func changedTable(first: PermissionMask, later: [PermissionMask], isCopied: Bool) throws {
         var (publisher, changer, stale) = (Node(1), Node(2), Node(3))
@@ -105,6 +106,24 @@ struct StalePermissionTests {
         stale.admit(publisher.ownRecords)
         let expected: PermissionMask? = isCopied ? later.last : first
         #expect(stale.sequencer.registry.topic(topic)?.settings.permission == expected)
+    }
+
+    @Test("passes on the copy of a manager's removal of rights from a table")
+    func copiedCopy() throws {
+        var (changer, first, second, stale) = (Node(1), Node(2), Node(3), Node(4))
+        let (results, wall) = (try TopicName("results"), changer.wall)
+        try changer.create(topic, kind: .table)
+        try changer.create(results)
+        second.admit(changer.ownRecords)
+        stale.admit(changer.ownRecords)
+        _ = changer.sequencer.change(
+            topic, retention: nil, permission: .ownerOnly, isByOwnerOrAdmin: false, at: wall, into: &changer.batch)
+        first.admit(changer.ownRecords)
+        try first.publish(to: results, governedBy: [topic])
+        second.admit(first.ownRecords)
+        try second.publish(to: results, governedBy: [topic])
+        stale.admit(second.ownRecords)
+        #expect(stale.sequencer.registry.topic(topic)?.settings.permission == PermissionMask.ownerOnly)
     }
 
     @Test("does not bring back the old permissions when it changes the retention", arguments: [1, 5])
