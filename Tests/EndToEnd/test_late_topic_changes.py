@@ -14,7 +14,9 @@ def generation(node, topic):
 
 
 def let_a_change_time_out(cluster, relay, client):
-    """Makes the client's node count the first node as lagging for 10 s, although the two are in contact again."""
+    """Makes the client's node count the first node as lagging for 10 s, although the two are in contact again.
+
+    On a slow machine, that time can pass too soon. `TopicConfirmationTests` covers the case with a virtual clock."""
     relay.hold()
     client.create("late")
     relay.resume()

@@ -57,7 +57,7 @@ struct TopicCorrections {
         for name in nextTopics.sorted(byTopic: { $0 }) {
             guard let entry = ledger.topicEntry(name), Self.canSend(entry) else { continue }
             // A snapshot starts with the deletion. Send it last, so that the peer never finds the name unused. Only
-            // older builds need it at all: for newer ones, the creation ends the earlier generations.
+            // older builds need the deletion: for newer ones, the creation ends the earlier generations.
             let snapshot: [LaneItem] = entry.snapshotChanges.map { LaneItem.snapshot(.topic($0.change), $0.stamp) }
             items.append(contentsOf: snapshot.dropFirst())
             items.append(contentsOf: snapshot.prefix(1))
