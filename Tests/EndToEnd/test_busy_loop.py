@@ -44,6 +44,12 @@ def stopped(node):
         node.resume()
 
 
+def half_close(wire):
+    """Ends the output, and waits until all of it has reached the node's socket. A busy kernel can delay that."""
+    wire.shutdown(socket.SHUT_WR)
+    eventually("all has arrived", lambda: wire.getsockopt(socket.SOL_TCP, socket.TCP_INFO, 1) == FIN_WAIT_2)
+
+
 def test_a_cheap_request_overtakes_costly_input(node):
     with ExitStack() as stack:
         *senders, bystander = (stack.enter_context(closing(Wire(node))) for _ in range(SENDERS + 1))
@@ -161,7 +167,7 @@ def leave_with_postponed_input(node, wire, no_op, last):
     come before `last`. The node pauses after a few hundred messages that give the broker no work."""
     with stopped(node):
         wire.sendall(no_op * 1_100 + last)
-        wire.shutdown(socket.SHUT_WR)
+        half_close(wire)
 
 
 def test_a_client_that_has_left_takes_over_no_consumer(node):
@@ -274,8 +280,7 @@ def test_a_half_close_drops_pipelined_http_requests_only_above_64_kib(count, ans
         with connection(cluster[0]) as wire, wire.makefile("rb") as stream:
             with stopped(cluster[0]):
                 wire.sendall(b"".join(head + (b'{"message":%d}' % number).ljust(3_970) for number in range(count)))
-                wire.shutdown(socket.SHUT_WR)
-                eventually("all has arrived", lambda: wire.getsockopt(socket.SOL_TCP, socket.TCP_INFO, 1) == FIN_WAIT_2)
+                half_close(wire)
             statuses = [int(part[:3]) for part in stream.read().split(b"HTTP/1.1 ")[1:]]
         assert len(statuses) in answered and set(statuses) == {201}
         # The node has run only the requests that it has answered.
