@@ -4,6 +4,7 @@ import base64
 import contextlib
 import itertools
 import json
+import string
 
 import pytest
 from websockets.exceptions import ConnectionClosed
@@ -11,6 +12,7 @@ from websockets.exceptions import ConnectionClosed
 import mqtt
 from bystanders import cpu_seconds, memory
 from cluster import LIMIT, Cluster
+from crowd import connection
 from live import Gone, Refused, connect
 from loop_probes import PONG, loop_cpu_seconds
 from tokens import auth_flags, token
@@ -371,6 +373,39 @@ def test_an_escaped_name_is_not_decoded_for_each_mqtt_subscriber(one_loop):
             return min(cpu_seconds(one_loop, deliver) for _ in range(3))
 
     assert cost_of("a\u0301/" * 28) < 3 * cost_of("abc/" * 28)
+
+
+def test_invented_origins_do_not_make_a_full_event_id_costly(one_loop, wire):
+    """A topic with a long name displaces dozens of others from an event id."""
+    names = ["".join(letters) for letters in itertools.product(string.ascii_lowercase, repeat=2)][:379]
+    ask_all(wire, "create-topic", [{"topicName": name} for name in names])
+
+    def cost_with(origins):
+        # The id gives one topic an offset for each origin. That topic is too far back in the list to be displaced.
+        cursor = b"".join(bytes([number, 1, 1]) for number in range(origins))
+        head = bytes([1, 0, 0, origins]) + b"".join(bytes([number + 1]) * 16 for number in range(origins))
+        since = base64.urlsafe_b64encode(head + b"\1\2" + names[-70].encode() + bytes([origins]) + cursor)
+        long_name = "z" * 250
+
+        def deliver():
+            ask_all(wire, "create-topic", [{"topicName": long_name}])
+            ask_all(wire, "publish", [{"topicName": long_name, "message": 1}])
+            for stream in streams:
+                received = b""
+                while b'"type":"event"' not in received:
+                    received += stream.recv(1 << 20) or pytest.fail("the stream has ended")
+
+        with contextlib.ExitStack() as stack:
+            streams = [stack.enter_context(connection(one_loop)) for _ in range(20)]
+            target = "/events?topics=%2B&since=" + since.decode().rstrip("=")
+            for stream in streams:
+                stream.sendall(f"GET {target} HTTP/1.1\r\nHost: {one_loop.front}\r\n\r\n".encode())
+                assert stream.recv(1 << 20).startswith(b"HTTP/1.1 200")
+            cost = cpu_seconds(one_loop, deliver)
+        ask_all(wire, "destroy-topic", [{"topicName": long_name}])
+        return cost
+
+    assert min(cost_with(80) for _ in range(3)) < TOLERANCE * cost_with(1)
 
 
 def test_repeated_mqtt_filters_take_little_memory(one_loop):

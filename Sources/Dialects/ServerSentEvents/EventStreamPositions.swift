@@ -28,7 +28,10 @@ struct EventStreamPositions {
 
     private var positions: [Position] = []
     private var indexes: [TopicName: Int] = [:]
+    /// The node processes that wrote the topics' messages. Positions refer to them by index. Some may be unused.
     private var origins: [Origin] = []
+    /// How many partitions of the positions refer to each origin. Omits the unused origins.
+    private var useCounts: [Origin: Int] = [:]
     /// All positions in encoded form, in the order of `positions`. Every event id contains these bytes, so they are
     /// updated in place instead of being rebuilt for each event.
     private var encoded: [UInt8] = []
@@ -115,11 +118,31 @@ struct EventStreamPositions {
             sizes.append(0)
         }
         positions[index].lastChange = changeCount
+        countUses(at: index, adding: -1)
         body(&positions[index].cursor)
+        countUses(at: index, adding: 1)
         write(index)
-        while positions.count > Self.topicLimit || encoded.count + origins.count * 16 > Self.byteLimit {
-            removeOldest()
+        // One long name can displace dozens of positions. Encoding all positions is slow, so do it only afterwards.
+        while isTooLarge(originCount: origins.count) {
+            repeat { removeOldest() } while isTooLarge(originCount: useCounts.count)
+            removeUnusedOrigins()
         }
+    }
+
+    private func isTooLarge(originCount: Int) -> Bool {
+        positions.count > Self.topicLimit || encoded.count + originCount * 16 > Self.byteLimit
+    }
+
+    /// Changes the use count of each origin that a position has an offset for, or has marked as completely read.
+    private mutating func countUses(at index: Int, adding change: Int) {
+        let cursor: Cursor = positions[index].cursor
+        for partition in cursor.offsets.keys { countUse(of: partition.origin, adding: change) }
+        for partition in cursor.completePartitions { countUse(of: partition.origin, adding: change) }
+    }
+
+    private mutating func countUse(of origin: Origin, adding change: Int) {
+        let count: Int = useCounts[origin, default: 0] + change
+        useCounts[origin] = count > 0 ? count : nil
     }
 
     private mutating func write(_ index: Int) {
@@ -147,30 +170,24 @@ struct EventStreamPositions {
         return origins.count - 1
     }
 
-    /// Drops the least recently active topic from the event id. The event id also lists the node processes (`origins`)
-    /// that wrote the topics' messages. A process is dropped too if no remaining topic refers to it.
+    /// Drops the least recently active topic from the event id.
     private mutating func removeOldest() {
         guard let oldest = positions.indices.min(by: { positions[$0].lastChange < positions[$1].lastChange }) else {
             return
         }
         isIncomplete = true
         remove(at: oldest)
-        // Each position refers to an origin (a writing process) by its index in a list. Removing an unused origin from
-        // the list changes the indexes, so all positions must then be encoded again.
-        guard !origins.allSatisfy(isUsed) else { return }
+    }
+
+    /// Drops the origins that no position refers to. This changes the indexes, so all positions are encoded again.
+    private mutating func removeUnusedOrigins() {
+        guard useCounts.count < origins.count else { return }
         origins = []
         for index in positions.indices { write(index) }
     }
 
-    /// Whether an encoded position refers to the origin, with an offset or with the mark for completely read runs.
-    private func isUsed(_ origin: Origin) -> Bool {
-        positions.contains { position in
-            if position.cursor.offsets.keys.contains(where: { $0.origin == origin }) { return true }
-            return position.cursor.completePartitions.contains { $0.origin == origin }
-        }
-    }
-
     private mutating func remove(at index: Int) {
+        countUses(at: index, adding: -1)
         indexes[positions[index].topic] = nil
         let last = positions.removeLast()
         let lastSize = sizes.removeLast()
