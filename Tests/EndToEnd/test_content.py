@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import json
 import urllib.parse
 
 import pytest
@@ -66,6 +67,18 @@ def test_a_dead_letter_omits_content_that_is_too_large_and_is_not_retried(connec
         assert letters[1]["omitted"] is True and "data" not in letters[1]
         assert node.call("POST", "/api/v1/dead-letters/jobs")[0] == 200
         assert [each["data"] for each in worker.history("jobs")[1:]] == [2, 2]
+
+
+def test_a_dead_letter_with_deeply_nested_json_can_be_retried(node, connect_client):
+    worker, deep = connect_client(node), b"[" * 64 + b"]" * 64
+    worker.create("deep")
+    worker.subscribe("deep", group="workers", ack=True, ackTimeout=100)
+    with contextlib.closing(Client(node)) as publisher:
+        publisher.publish("deep", deep)
+    path = "/api/v1/topics/%24dead%2Fdeep"
+    eventually("the job has failed", lambda: node.call("GET", path)[1].get("data", {}).get("messages") == 1)
+    assert node.call("POST", "/api/v1/dead-letters/deep")[0] == 200
+    assert [each["data"] for each in worker.history("deep")] == [json.loads(deep)] * 2
 
 
 def test_an_excluded_connection_misses_only_that_message(three, topic, connect_client):

@@ -29,7 +29,7 @@ extension RESTEndpoint {
         var page = try await deadLetters(in: letters, id, request, as: principal, context)
         // Skip dead letters that were stored without their payload. They cannot be published again, and they must not
         // block the other dead letters.
-        page.messages.removeAll { (try? JSONView(parsing: $0.record.message?.payload ?? []))?["omitted"] != nil }
+        page.messages.removeAll { Self.content(of: $0)?["omitted"] != nil }
         let action = AuditedAction(
             .retryDeadLetters, on: name, id.map { "the message \($0)" } ?? "\(page.messages.count) messages")
         try await recording(action, request, context) {
@@ -93,12 +93,17 @@ extension RESTEndpoint {
         }
     }
 
+    /// Parses a dead letter; nil if it is not JSON. It wraps a message, so it can nest deeper than a client's JSON may.
+    private static func content(of letter: Sequenced) -> JSONView? {
+        try? JSONView(parsing: letter.record.message?.payload ?? [], depthLimit: 512)
+    }
+
     /// Creates the command that republishes the original message of a dead letter.
     ///
     /// - Parameter deduplicates: whether to set a message id, so that repeating the HTTP request does not publish the
     ///   message twice.
     private static func publish(_ letter: Sequenced, deduplicates: Bool) throws -> Command {
-        guard let message = letter.record.message, let view = try? JSONView(parsing: message.payload),
+        guard let message = letter.record.message, let view = content(of: letter),
             let topic = view["topic"]?.string, let data = view["data"]
         else { throw Refusal.invalidMessage("a record in the dead-letter topic is not a dead letter") }
         var publish = Command.Publish(topic: try RequestReading.topicName(topic), payload: Array(data.bytes))
