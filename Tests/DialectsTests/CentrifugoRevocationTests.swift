@@ -38,6 +38,9 @@ struct CentrifugoRevocationTests {
         private var reads: [RequestReference] = []
         private(set) var received = ""
         private(set) var isSubscribed = false
+        private(set) var closeCode: UInt16?
+        /// If true, requests to subscribe wait for ``answerReads(with:)`` too.
+        var delaysSubscribes = false
 
         init(token: String = "plain") throws {
             let authority = Authority()
@@ -58,6 +61,20 @@ struct CentrifugoRevocationTests {
             perform(conversation.steps(for: Notice.instruction(payload), on: nil))
         }
 
+        /// Ends the subscription in the broker, which does so when the topic is deleted or replaced.
+        func deleteTopic() { end(because: .topicUnknown(topic)) }
+
+        func makeTopicPrivate() { end(because: .permissionDenied(action: "read", topic: topic.text)) }
+
+        private func end(because refusal: Refusal) {
+            isSubscribed = false
+            perform(conversation.steps(for: Notice.subscriptionEnded(topic, refusal), on: nil))
+        }
+
+        func confirmSubscribes() {
+            answerReads(with: .subscribed(TopicFilter(topic), cursors: [], recovered: false, missed: 0))
+        }
+
         func expireToken() { authority.now.withLock { $0 = WallTime(milliseconds: 60_000) } }
 
         func fireTimer() { perform(conversation.stepsWhenDue()) }
@@ -71,10 +88,15 @@ struct CentrifugoRevocationTests {
 
         private func perform(_ steps: [DialectStep]) {
             for case .send(let frame) in steps { received += String(decoding: frame, as: UTF8.self) }
+            for case .close(let code, _) in steps { closeCode = code }
             for case .request(let request) in steps {
                 let reply: Reply
                 switch request.command {
                 case .numberedHistory, .presence:
+                    reads.append(request.reference)
+                    continue
+                case .subscribe where delaysSubscribes:
+                    isSubscribed = true
                     reads.append(request.reference)
                     continue
                 case .subscribe:
@@ -122,6 +144,55 @@ struct CentrifugoRevocationTests {
         #expect(!connection.isSubscribed)
         #expect(connection.received.contains(#""connect""#))
         #expect(!connection.received.contains(#""subs""#))
+    }
+
+    @Test("is told if its subscription ends just after the reply", arguments: [true, false])
+    func endWhileStarting(isDeleted: Bool) throws {
+        let connection = try Connection()
+        connection.subscribe()
+        connection.delaysSubscribes = true
+        connection.answerReads()
+        #expect(connection.received.contains(#"{"id":2,"subscribe""#))
+        // This command waits until the setup is over.
+        connection.send(#"{"id":3,"unsubscribe":{"channel":"a"}}"#)
+        if isDeleted { connection.deleteTopic() } else { connection.makeTopicPrivate() }
+        connection.confirmSubscribes()
+        #expect(connection.received.contains(#""unsubscribe":{"code":\#(isDeleted ? 2500 : 2000)"#))
+        #expect(connection.received.contains(#"{"id":3,"unsubscribe""#))
+        #expect(!connection.isSubscribed)
+    }
+
+    @Test("gets a temporary error if the topic is replaced before the reply")
+    func endWhileReading() throws {
+        let connection = try Connection()
+        connection.subscribe()
+        connection.deleteTopic()
+        connection.answerReads()
+        #expect(connection.received.contains(#"{"id":2,"error":{"code":100"#))
+        #expect(connection.received.contains(#""temporary":true"#))
+        #expect(!connection.isSubscribed)
+    }
+
+    @Test("must reconnect if the topic of a server-side subscription is replaced before the reply to connect")
+    func endWhileConnecting() throws {
+        let connection = try Connection(token: "with-channel")
+        connection.deleteTopic()
+        connection.answerReads()
+        #expect(connection.closeCode == 3010)
+        #expect(!connection.received.contains(#""connect""#))
+    }
+
+    @Test("keeps a new subscription if the broker reports the end of an earlier one")
+    func endOfEarlierSubscription() throws {
+        let connection = try Connection()
+        connection.delaysSubscribes = true
+        connection.subscribe()
+        connection.deleteTopic()
+        connection.delaysSubscribes = false
+        connection.confirmSubscribes()
+        connection.answerReads()
+        #expect(connection.received.contains(#"{"id":2,"subscribe""#))
+        #expect(connection.isSubscribed)
     }
 
     @Test("loses a subscription whose token expires during setup", arguments: [true, false])

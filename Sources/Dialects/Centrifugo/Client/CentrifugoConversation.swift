@@ -358,9 +358,12 @@ package final class CentrifugoConversation: Dialect {
         case .presence(let event): subscriptions[event.key.scope.topic]?.push(event, &outbox)
         case .gap(let topic, _) where isSettled(topic) && subscriptions[topic]?.isPositioned == true:
             subscriptions.end(topic, .insufficientState, &outbox)
-        case .subscriptionEnded(let topic, let refusal) where isSettled(topic):
+        // Until the broker has confirmed the first step of a subscription, the notice may be about an earlier one.
+        case .subscriptionEnded(let topic, let refusal) where subscriptions[topic]?.stage != .joining:
+            let wasInSetup = !isSettled(topic)
             let isDenied = CentrifugoError(refusal).code == .permissionDenied
             subscriptions.end(topic, isDenied ? .final : .insufficientState, &outbox)
+            if wasInSetup { resume(after: topic) }
         case .instruction(let payload): obey(payload)
         default: break
         }

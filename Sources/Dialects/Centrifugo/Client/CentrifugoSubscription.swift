@@ -152,8 +152,7 @@ struct CentrifugoSubscription {
             setup?.subscribe.since = .start(.cursor(numbered.page.cursor))
             stage = .ready
         case (.starting, .subscribed): (stage, setup) = (.live, nil)
-        case (.recovering, .refused(.topicUnknown)), (.findingNewest, .refused(.topicUnknown)):
-            throw CentrifugoError(.internalServerError, "the channel's topic was deleted just now")
+        case (.recovering, .refused(.topicUnknown)), (.findingNewest, .refused(.topicUnknown)): throw .topicJustChanged
         default: throw CentrifugoError(reply: reply)
         }
     }

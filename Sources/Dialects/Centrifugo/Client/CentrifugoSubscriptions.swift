@@ -19,6 +19,15 @@ struct CentrifugoSubscriptions {
         case final = 2000
         case insufficientState = 2500
         case expired
+
+        /// The reply to a `subscribe` command that is still unanswered when its subscription ends.
+        var refusal: CentrifugoError {
+            switch self {
+            case .final: CentrifugoError(.permissionDenied)
+            case .insufficientState: .topicJustChanged
+            case .expired: CentrifugoError(.tokenExpired)
+            }
+        }
     }
 
     /// The total size of the missed messages that are buffered for the client, in bytes.
@@ -108,9 +117,7 @@ struct CentrifugoSubscriptions {
         if subscription.stage != .live { outbox.cancelSetup(of: topic) }
         if subscription.stage != .starting, subscription.stage != .live {
             // The client has not been told about the subscription yet.
-            if case .command(let id) = subscription.cause {
-                return outbox.fail(CentrifugoError(end == .expired ? .tokenExpired : .permissionDenied), id: id)
-            }
+            if case .command(let id) = subscription.cause { return outbox.fail(end.refusal, id: id) }
             if subscription.cause == .connect, subscription.stage != .ready { connectingCount -= 1 }
             if end == .final { return }
         }

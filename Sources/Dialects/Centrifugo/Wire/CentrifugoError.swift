@@ -75,6 +75,9 @@ struct CentrifugoError: Error {
         self = error as? CentrifugoError ?? CentrifugoError(error as? Refusal ?? .internal("the request failed"))
     }
 
+    /// The topic was deleted or changed during the setup of a subscription. The error is temporary, so clients retry.
+    static let topicJustChanged = CentrifugoError(.internalServerError, "the channel's topic has just changed")
+
     var closesConnection: Bool { code.rawValue >= Code.shutdown.rawValue }
 
     /// Whether clients should try again.
