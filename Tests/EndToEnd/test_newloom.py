@@ -157,8 +157,8 @@ def test_a_chat_reaches_every_node_and_endpoint_and_keeps_the_type_of_its_id(thr
     clients = [loom(node) for node in three.nodes]
     for client in clients:
         follow(client)
-    for index, chat in enumerate((7, "seven", "8")):
-        clients[index].send({"type": "message", "content": f"to {chat}", "chat_id": chat})
+    for index, chat in enumerate((7, "seven", "8", "\N{COMBINING ACUTE ACCENT}x")):
+        clients[index % 3].send({"type": "message", "content": f"to {chat}", "chat_id": chat})
         for client in clients:
             while (got := client.next()).get("message", {}).get("content") == "begin":
                 pass

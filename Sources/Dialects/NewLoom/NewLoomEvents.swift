@@ -98,7 +98,7 @@ enum NewLoomEvents {
     /// `chat/a`. There is one exception: if the payload gives the id of `chat/7` as the string `"7"`, the result is
     /// that string.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
-        let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
+        let level = topic.text.droppingBytes(of: endpoint.level + "/")
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }
         if let given = payload?[endpoint == .chat ? "chat_id" : "stream_id"] {
             if given.string == level || given.integer.map({ "\($0)" }) == level { return Array(given.bytes) }
