@@ -37,11 +37,14 @@ package struct JSONView: Sendable {
 
     package static var defaultDepthLimit: Int { 64 }
 
+    /// The highest depth limit. Use it for stored JSON, which may wrap a client's value in further levels.
+    package static var maximumDepthLimit: Int { 512 }
+
     /// Validates `text`, which must contain exactly one JSON value.
     ///
     /// - Parameter depthLimit: the maximum depth of arrays and objects, at most 512. A scalar has depth 0. Default: 64.
     package init(parsing text: [UInt8], depthLimit: Int = JSONView.defaultDepthLimit) throws(JSONError) {
-        precondition((0...512).contains(depthLimit), "the scanner recurses, so its depth limit must be small")
+        precondition((0...Self.maximumDepthLimit).contains(depthLimit), "the scanner recurses, so depths are limited")
         let found = try text.withUnsafeBufferPointer { (buffer) throws(JSONError) -> (Range<Int>, Kind) in
             guard let base = buffer.baseAddress else { throw .endsEarly(offset: 0, expected: .value) }
             var scanner = JSONScanner(base: base, end: buffer.count, depthLimit: depthLimit)

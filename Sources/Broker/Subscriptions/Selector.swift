@@ -266,7 +266,8 @@ package struct SelectedMessage {
     private mutating func has(_ field: Selector.Field) -> Bool {
         if !isScanned, message.contentType == .json {
             // If the payload is not valid JSON, no condition on a field matches.
-            content = (try? JSONView(parsing: message.payload, depthLimit: 512)).map(JSONMembers.init)
+            content = (try? JSONView(parsing: message.payload, depthLimit: JSONView.maximumDepthLimit)).map(
+                JSONMembers.init)
             isScanned = true
         }
         checkedFieldCount += 1

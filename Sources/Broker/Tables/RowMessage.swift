@@ -31,7 +31,9 @@ struct RowMessage {
                 "topic \"\(publish.topic)\" is a table, and every subscriber needs every change: leave \"except\" out")
         }
         let view: JSONView
-        do throws(JSONError) { view = try JSONView(parsing: publish.payload, depthLimit: 512) } catch {
+        do throws(JSONError) {
+            view = try JSONView(parsing: publish.payload, depthLimit: JSONView.maximumDepthLimit)
+        } catch {
             throw .invalidMessage("the message is not valid JSON: \(error.description)")
         }
         let isObject = view.kind == .object

@@ -132,7 +132,7 @@ enum NewLoomEvents {
 
     /// Parses the payload. The payload has been validated before, so a generous depth limit is safe here.
     private static func content(of message: Message) -> JSONView? {
-        try? JSONView(parsing: message.json, depthLimit: 512)
+        try? JSONView(parsing: message.json, depthLimit: JSONView.maximumDepthLimit)
     }
 
     private static func shown(_ payload: JSONView?, _ message: Message) -> [UInt8] {

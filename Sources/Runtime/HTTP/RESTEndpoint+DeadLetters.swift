@@ -95,7 +95,7 @@ extension RESTEndpoint {
 
     /// Parses a dead letter; nil if it is not JSON. It wraps a message, so it can nest deeper than a client's JSON may.
     private static func content(of letter: Sequenced) -> JSONView? {
-        try? JSONView(parsing: letter.record.message?.payload ?? [], depthLimit: 512)
+        try? JSONView(parsing: letter.record.message?.payload ?? [], depthLimit: JSONView.maximumDepthLimit)
     }
 
     /// Creates the command that republishes the original message of a dead letter.

@@ -328,7 +328,9 @@ extension WorkerReport {
 extension QueryValue {
     /// Whether the bytes are valid JSON. A `json` value must pass this check, because it is copied into responses and
     /// messages without escaping.
-    static func isValidJSON(_ bytes: [UInt8]) -> Bool { (try? JSONView(parsing: bytes, depthLimit: 512)) != nil }
+    static func isValidJSON(_ bytes: [UInt8]) -> Bool {
+        (try? JSONView(parsing: bytes, depthLimit: JSONView.maximumDepthLimit)) != nil
+    }
 }
 
 extension ByteWriter {
