@@ -107,13 +107,11 @@ package struct PendingAcknowledgements {
         private(set) var through: UInt64
         /// The replies that arrived in the order of their sequence numbers, oldest first.
         private var entries = Deque<Entry>()
-        /// The other replies, oldest first. For example, a duplicate publish has the sequence number of the original
-        /// message. It must not wait for later records, or a retry could never succeed while the replicas lag.
-        private var outOfOrder = Deque<Entry>()
+        /// The other replies. For example, a duplicate publish has the sequence number of the original message. It must
+        /// not wait for later records, or a retry could never succeed while the replicas lag.
+        private var outOfOrder = UnorderedReplies()
         /// An upper bound for the sequence numbers of all replies.
         private var highest: UInt64 = 0
-        /// A lower bound for the sequence numbers in `outOfOrder`.
-        private var lowestOutOfOrder = UInt64.max
         /// At this number of replies, `sweepIfDue` removes the abandoned ones.
         private var sweepCount = PendingAcknowledgements.minimumSweepCount
 
@@ -122,16 +120,13 @@ package struct PendingAcknowledgements {
         var isEmpty: Bool { entries.isEmpty && outOfOrder.isEmpty }
 
         /// When the oldest reply was deferred; the distant future if there is none.
-        var earliest: MonotonicTime {
-            min(entries.first?.startTime ?? .distantFuture, outOfOrder.first?.startTime ?? .distantFuture)
-        }
+        var earliest: MonotonicTime { min(entries.first?.startTime ?? .distantFuture, outOfOrder.earliest) }
 
         mutating func append(_ entry: consuming Entry) {
             guard entry.sequence < highest else {
                 highest = entry.sequence
                 return entries.append(entry)
             }
-            lowestOutOfOrder = min(lowestOutOfOrder, entry.sequence)
             outOfOrder.append(entry)
         }
 
@@ -146,17 +141,14 @@ package struct PendingAcknowledgements {
         mutating func advance(to sequence: UInt64) -> [Entry] {
             // This runs after every input, and usually nothing has changed.
             guard sequence > through else { return [] }
+            let passed: ClosedRange<UInt64> = (through + 1)...sequence
             through = sequence
             let count = entries.firstIndex { $0.sequence > sequence } ?? entries.count
             var reached: [Entry] = []
             reached.reserveCapacity(count)
             for _ in 0..<count { reached.append(entries.removeFirst()) }
-            if lowestOutOfOrder <= sequence {
-                lowestOutOfOrder = .max
-                for _ in 0..<outOfOrder.count {
-                    let entry = outOfOrder.removeFirst()
-                    if entry.sequence <= sequence { reached.append(entry) } else { append(entry) }
-                }
+            if !outOfOrder.isEmpty {
+                reached += outOfOrder.remove(for: passed)
                 reached.sort { $0.sequence < $1.sequence }
             }
             if isEmpty { self = Level(through: through) }
@@ -167,11 +159,69 @@ package struct PendingAcknowledgements {
         mutating func expire(after limit: Duration, at now: MonotonicTime) -> [Entry] {
             var expired: [Entry] = []
             while let start = entries.first?.startTime, start + limit <= now { expired.append(entries.removeFirst()) }
-            while let start = outOfOrder.first?.startTime, start + limit <= now {
-                expired.append(outOfOrder.removeFirst())
-            }
+            while let entry = outOfOrder.removeFirstExpired(after: limit, at: now) { expired.append(entry) }
             if isEmpty { self = Level(through: through) }  // Releases the memory.
             return expired
+        }
+    }
+
+    /// Replies that arrive in any order. They can be removed by sequence number or by age, without a search.
+    private struct UnorderedReplies {
+        /// The replies for each sequence number, oldest first.
+        private var replies: [UInt64: Deque<Entry>] = [:]
+        /// For each sequence number, when its oldest reply was deferred. After `removeAll`, the time can be too early.
+        private var startTimes = DeadlineQueue<UInt64>()
+        private(set) var count = 0
+
+        var isEmpty: Bool { count == 0 }
+
+        /// No reply was deferred before this time.
+        var earliest: MonotonicTime { startTimes.next }
+
+        mutating func append(_ entry: Entry) {
+            if replies[entry.sequence] == nil { startTimes.schedule(entry.sequence, at: entry.startTime) }
+            replies[entry.sequence, default: []].append(entry)
+            count += 1
+        }
+
+        /// Removes and returns the replies for a range of sequence numbers. Replies with the same number keep their
+        /// order. Takes at most one step for each number in the range.
+        mutating func remove(for range: ClosedRange<UInt64>) -> [Entry] {
+            let isShort: Bool = range.upperBound - range.lowerBound < replies.count
+            var removed: [Entry] = []
+            for sequence in isShort ? Array(range) : replies.keys.filter(range.contains) {
+                guard let entries = replies.removeValue(forKey: sequence) else { continue }
+                startTimes.cancel(sequence)
+                removed += entries
+            }
+            count -= removed.count
+            return removed
+        }
+
+        mutating func removeAll(where isAbandoned: (Entry) -> Bool) {
+            count = 0
+            for (sequence, entries) in replies {
+                let kept: Deque<Entry> = entries.filter { !isAbandoned($0) }
+                replies[sequence] = kept.isEmpty ? nil : kept
+                if kept.isEmpty { startTimes.cancel(sequence) }
+                count += kept.count
+            }
+        }
+
+        /// Removes and returns the oldest reply if it has waited for `limit`.
+        mutating func removeFirstExpired(after limit: Duration, at now: MonotonicTime) -> Entry? {
+            while earliest + limit <= now, let sequence = startTimes.removeFirst(dueAt: earliest) {
+                guard var entries = replies.removeValue(forKey: sequence) else { continue }
+                let expired: Entry? = entries[0].startTime + limit <= now ? entries.removeFirst() : nil
+                if let next = entries.first {
+                    replies[sequence] = entries
+                    startTimes.schedule(sequence, at: next.startTime)
+                }
+                guard let expired else { continue }
+                count -= 1
+                return expired
+            }
+            return nil
         }
     }
 }

@@ -43,6 +43,43 @@ struct PendingAcknowledgementsTests {
         #expect(connections.filter { $0 % 100 == 0 }.count == 100)
     }
 
+    @Test("for a duplicate publish are given back without a look at the other duplicates")
+    func costOfDuplicate() {
+        let costs = [100, 5_000].map { (count: UInt64) -> Int? in
+            var pending = pending()
+            var turn = Turn()
+            // All later replies are out of order, like those for duplicates of earlier messages.
+            _ = append(1_000_000, .replicated, to: &pending, &turn)
+            for sequence in 1...count { _ = append(sequence, .replicated, to: &pending, &turn) }
+            var sequence: UInt64 = 0
+            return InstructionCount.ofSecondRun {
+                sequence += 1
+                _ = pending.replicated(through: sequence)
+            }
+        }
+        guard let few = costs[0], let many = costs[1] else { return }
+        #expect(many < 5 * few)
+    }
+
+    @Test("for duplicate publishes end after their own limits, and do not pile up for closed connections")
+    func duplicates() {
+        var pending = pending()
+        var (first, second) = (Turn(), Turn(after: .seconds(2)))
+        _ = append(9, .replicated, to: &pending, &first)
+        _ = append(7, .replicated, to: &pending, &first)
+        for sequence: UInt64 in [7, 6] { _ = append(sequence, .replicated, to: &pending, &second) }
+        for _ in 0..<10_000 {
+            _ = append(8, .replicated, to: &pending, &second)
+            pending.dropAbandonedReplies { $0.index != 8 }
+        }
+        var due = Turn(after: .seconds(5))
+        #expect(pending.removeExpired(&due).replicated.map(\.connection.index) == [9, 7])
+        #expect(due.nextDeadline == .after(.seconds(7)))
+        let rest = pending.replicated(through: .max).map(\.connection.index)
+        #expect(rest.starts(with: [6, 7]) && rest.count <= 1_024)
+        #expect(!pending.awaitsReplicas)
+    }
+
     @Test("end after their limit")
     func limit() {
         var pending = pending()
