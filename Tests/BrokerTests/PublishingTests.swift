@@ -20,6 +20,29 @@ struct PublishingTests {
         #expect(bench.lines(client) == ["published t A:3 replicated"])
     }
 
+    @Test("is answered in its turn if thousands become replicated at once, even if another publisher has left")
+    func manyAcknowledgements() {
+        bench.create("t")
+        let (client, leaving) = (bench.open(0), bench.open(1))
+        for _ in 0..<6_000 {
+            for publisher in [leaving, client] { bench.send(.say("t", "1", .replicated), from: publisher) }
+            bench.deliver()
+        }
+        _ = bench.lines(client)
+        bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        var lines: [String] = bench.lines(client)
+        #expect(lines.count < 6_000, "the loop must take a break")
+        bench.close(leaving)
+        bench.send(.say("t", "1", .replicated), from: client)
+        bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        // A confirmed write must not time out while its reply waits.
+        bench.wait(.seconds(10))
+        bench.runUntilIdle()
+        lines += bench.lines(client)
+        let offsets: [Int] = Array(stride(from: 2, through: 12_000, by: 2)) + [12_001]
+        #expect(lines == offsets.map { "published t A:\($0) replicated" })
+    }
+
     @Test("that asks for no answer gets one only when it is refused")
     func silent() {
         bench.create("t")

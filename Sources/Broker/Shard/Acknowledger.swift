@@ -1,9 +1,16 @@
+import DequeModule
 import Model
 
 /// Holds replies back until their writes are on disk, or on a majority of the replicas.
 package final class Acknowledger {
+    /// How many replies are sent before the event loop serves its sockets again.
+    private static let repliesPerRound = 4_096
+
     private let context: ShardContext
     private var acknowledgements: PendingAcknowledgements
+    /// The replies whose writes are durable, but that must wait for a later round. The limit on a connection's pending
+    /// requests bounds this queue. The replies for closed connections are dropped when their turn comes.
+    private var ready = Deque<PendingAcknowledgements.Entry>()
 
     package init(context: ShardContext) {
         self.context = context
@@ -24,7 +31,28 @@ package final class Acknowledger {
     ) {
         let entry = acknowledgements.append(content, level, of: sequence, connection, reference, &turn)
         acknowledgements.dropAbandonedReplies { [context] in context.sessions.index(of: $0) != nil }
-        if let entry { acknowledge(entry, &turn) }
+        guard let entry else { return }
+        if ready.isEmpty { acknowledge(entry, &turn) } else { ready.append(entry) }
+    }
+
+    /// Sends replies in order. When a slow replica catches up, hundreds of thousands can be ready at once, so a long
+    /// list is sent in rounds.
+    private func acknowledge(_ entries: [PendingAcknowledgements.Entry], _ turn: inout Turn) {
+        guard ready.isEmpty else { return ready.append(contentsOf: entries) }
+        for entry in entries.prefix(Self.repliesPerRound) { acknowledge(entry, &turn) }
+        guard entries.count > Self.repliesPerRound else { return }
+        ready.append(contentsOf: entries[Self.repliesPerRound...])
+        turn.schedule(.readyAcknowledgements, at: turn.now.monotonic + TopicWork.pause)
+    }
+
+    /// Sends the next round of the replies that are ready.
+    func roundIsDue(_ turn: inout Turn) {
+        for _ in 0..<min(ready.count, Self.repliesPerRound) { acknowledge(ready.removeFirst(), &turn) }
+        if ready.isEmpty {
+            ready = Deque()  // Releases the memory.
+        } else {
+            turn.schedule(.readyAcknowledgements, at: turn.now.monotonic + TopicWork.pause)
+        }
     }
 
     private func acknowledge(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
@@ -101,11 +129,11 @@ package final class Acknowledger {
 
     /// Sends the pending replies for writes up to `sequence`, which are now on disk.
     package func stored(through sequence: UInt64, _ turn: inout Turn) {
-        for entry in acknowledgements.stored(through: sequence) { acknowledge(entry, &turn) }
+        acknowledge(acknowledgements.stored(through: sequence), &turn)
     }
 
     /// Sends the pending replies for writes up to `sequence`, which are now replicated.
     package func replicated(through sequence: UInt64, _ turn: inout Turn) {
-        for entry in acknowledgements.replicated(through: sequence) { acknowledge(entry, &turn) }
+        acknowledge(acknowledgements.replicated(through: sequence), &turn)
     }
 }

@@ -3,6 +3,8 @@ import Model
 /// A kind of timer. Timers that belong to a connection are cancelled when the connection closes.
 enum Deadline: Hashable {
     case acknowledgements
+    /// It is time for the ``Acknowledger`` to send more of the replies that are ready.
+    case readyAcknowledgements
     case cursorNotice(ConnectionID, TopicIndex)
     /// The client's token is about to expire, or has expired.
     case token(ConnectionID)

@@ -169,6 +169,7 @@ extension Shard {
             let mark = context.beginStep()
             switch deadline {
             case .acknowledgements: acknowledger.expire(&turn, abandon: subscriptionLifecycle.abandon)
+            case .readyAcknowledgements: acknowledger.roundIsDue(&turn)
             case .cursorNotice(let connection, let topic): feeds.noticeIsDue(connection, topic, &turn)
             case .token(let connection): sessionHandler.tokenIsDue(connection, &turn)
             case .interest(let id): interestConfirmed(id, &turn)
