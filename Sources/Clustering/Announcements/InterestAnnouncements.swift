@@ -10,35 +10,23 @@ package struct InterestAnnouncements {
     /// remembers the version even if the peer restarts.
     private var forwarding: [NodeID: UInt64] = [:]
 
-    /// The filters that were added and removed since an older version.
-    package struct Difference {
-        package let base: UInt64
-        package var added: Set<TopicFilter> = []
-        package var removed: Set<TopicFilter> = []
-    }
-
     package init() {}
 
     /// Incremented with each change of the filters.
     package var version: UInt64 { local.version }
 
-    /// The filters, sorted.
-    package var filters: [TopicFilter] { local.filters }
+    /// All filters, as a change that replaces a peer's copy. Takes constant time.
+    package var whole: InterestDifference { InterestDifference(replacingAllWith: local.counts, version: local.version) }
 
     /// Adds and removes subscribed filters, as reported by the event loops. Keeps track of each change until the peers
     /// have confirmed it.
     ///
     /// - Returns: the added and removed filters to announce to the peers; nil if there are none.
-    package mutating func apply(_ changes: [InterestChange]) -> Difference? {
-        var difference = Difference(base: local.version)
+    package mutating func apply(_ changes: [InterestChange]) -> InterestDifference? {
+        var difference = InterestDifference(base: local.version)
         for request in changes {
             let change = local.change(added: request.added, removed: request.removed)
-            for filter in change.removed where difference.added.remove(filter) == nil {
-                difference.removed.insert(filter)
-            }
-            for filter in change.added where difference.removed.remove(filter) == nil {
-                difference.added.insert(filter)
-            }
+            difference.record(added: change.added, removed: change.removed, version: local.version)
             unconfirmed.append(loop: request.loop, id: request.id, version: local.version)
         }
         return local.version == difference.base ? nil : difference
@@ -69,9 +57,10 @@ package struct InterestAnnouncements {
     }
 
     /// Starts a new version with the same filters, which the peers confirm like any other.
-    mutating func incrementVersion() -> Difference {
-        let difference = Difference(base: local.version)
+    mutating func incrementVersion() -> InterestDifference {
+        var difference = InterestDifference(base: local.version)
         local.incrementVersion()
+        difference.record(added: [], removed: [], version: local.version)
         return difference
     }
 }

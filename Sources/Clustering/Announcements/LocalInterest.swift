@@ -3,16 +3,14 @@ import Model
 /// The topic filters with which this node's clients subscribe to in-memory topics. The node announces this set to its
 /// peers. Each change gives the set a new version number.
 struct LocalInterest {
-    private var counts: [TopicFilter: Int] = [:]
+    /// How many references each filter has.
+    private(set) var counts = CompactDictionary<TopicFilter, Int>()
     /// For each filter, the ``version`` in which it was added.
     private var since = FilterTree<UInt64>()
     /// Every node starts with no filters. This is the version of that empty set.
     static let emptyVersion: UInt64 = 1
     /// The version of the set of filters. It increases each time the set changes.
     private(set) var version = emptyVersion
-
-    /// The filters, sorted.
-    var filters: [TopicFilter] { counts.keys.sorted() }
 
     /// Increments the reference count of each filter in `added`, and decrements it for each in `removed`. Returns the
     /// filters that have come into use, and those that are no longer used.

@@ -86,9 +86,8 @@ extension Replication {
             for: lanes[index].peer, vector: syncedRecords.vector, subscribers: subscribers.local)
         lanes[index].append(items)
         // Until the previous change of the filters is sent, later changes stay in `told`, which merges them.
-        guard lanes[index].ownInterest.isEmpty else { return }
-        let parts = lanes[index].told.drainInterest(interests)
-        lanes[index].ownInterest.start(parts)
+        guard lanes[index].ownInterest.isEmpty, let change = lanes[index].told.drainInterest(interests) else { return }
+        lanes[index].ownInterest.start(change)
     }
 
     /// Resends all unacknowledged frames if the peer has acknowledged nothing for `resendInterval`. If the peer has

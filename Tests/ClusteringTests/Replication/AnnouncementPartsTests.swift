@@ -13,18 +13,47 @@ struct InterestsTests {
             removed: try removed.map { try TopicFilter($0) })
     }
 
+    /// The changes in the parts of a difference, such as `+a` and `-b`, sorted.
+    private func changes(in parts: some Sequence<LaneItem>) -> [String] {
+        var words: [String] = []
+        for case .interest(_, _, let added, let removed) in parts {
+            words += added.map { "+\($0.text)" } + removed.map { "-\($0.text)" }
+        }
+        return words.sorted()
+    }
+
     @Test("are sent only when a filter gets its first subscriber or loses its last one")
     func difference() throws {
         var interests = InterestAnnouncements()
         let came = interests.apply([try change(1, added: ["a", "b"]), try change(2, added: ["a"])])
         let first = try #require(came)
-        #expect(first.added.map(\.text).sorted() == ["a", "b"] && first.removed.isEmpty)
+        #expect(changes(in: first.parts) == ["+a", "+b"])
         let isReported = interests.apply([try change(3, removed: ["a"])]) != nil
         #expect(!isReported)
         let went = interests.apply([try change(4, removed: ["a", "b"]), try change(5, added: ["b"])])
         let last = try #require(went)
-        #expect(last.removed.map(\.text) == ["a"] && last.added.isEmpty)
-        #expect(interests.filters.map(\.text) == ["b"])
+        #expect(changes(in: last.parts) == ["-a"])
+        #expect(changes(in: interests.whole.parts) == ["+b"])
+        let cameAndWent = [try change(6, removed: ["b"]), try change(7, added: ["b"], removed: ["b"])]
+        let again = interests.apply(cameAndWent)
+        #expect(changes(in: try #require(again).parts) == ["-b"])
+    }
+
+    @Test("list the filters of one version, even if these change while the parts are sent")
+    func changeBetweenParts() throws {
+        let names: [String] = (0..<20_000).map { "rooms/\($0)" }
+        var interests = InterestAnnouncements()
+        _ = interests.apply([try change(1, added: names)])
+        let version = interests.version
+        var parts = interests.whole.parts
+        let first: LaneItem? = parts.next()
+        _ = interests.apply([try change(2, added: ["late"], removed: Array(names.prefix(10_000)))])
+        let items: [LaneItem] = [try #require(first)] + Array(parts)
+        #expect(changes(in: items) == names.map { "+\($0)" }.sorted())
+        var steps: [[UInt64]] = []
+        for case .interest(let base, let version, _, _) in items { steps.append([base, version]) }
+        try #require(steps.count > 2)
+        #expect(steps == [[0, 1]] + Array(repeating: [1, 1], count: steps.count - 2) + [[1, version]])
     }
 
     @Test("are confirmed once, when every peer has received the change")

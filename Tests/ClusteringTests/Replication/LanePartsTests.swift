@@ -161,7 +161,7 @@ struct PeerReadsTests {
 struct AnnouncementProgressTests {
     private func takeInterest(_ told: inout AnnouncementProgress, _ interests: InterestAnnouncements) -> [LaneItem] {
         _ = told.drainItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:])
-        return told.drainInterest(interests)
+        return told.drainInterest(interests).map { Array($0.parts) } ?? []
     }
 
     @Test("combine all pending changes into one, and start over if the peer has dropped the filters")

@@ -39,8 +39,8 @@ package struct AnnouncementProgress {
     private enum OwedInterest {
         /// All subscribed filters. They replace the peer's copy.
         case all
-        /// The filters that were added and removed since version `base`. That version was already sent to the peer.
-        case change(base: UInt64, added: Set<TopicFilter>, removed: Set<TopicFilter>)
+        /// The filters that were added and removed since the last version that was sent to the peer.
+        case change(InterestDifference)
     }
 
     package init() {}
@@ -67,17 +67,16 @@ package struct AnnouncementProgress {
     }
 
     /// Queues a change of this node's interest (its subscribed filters).
-    package mutating func announce(_ change: InterestAnnouncements.Difference) {
+    package mutating func announce(_ change: InterestDifference) {
         switch owedInterest {
         case .all: break
-        case nil: owedInterest = .change(base: change.base, added: change.added, removed: change.removed)
-        case .change(let base, var added, var removed):
-            // Clear `owedInterest` first, so that `added` and `removed` hold the only references to their sets. Swift
-            // can then change the sets without copying them.
+        case nil: owedInterest = .change(change)
+        case .change(var merged):
+            // Clear `owedInterest` first, so that `merged` holds the only reference to its filters. Swift can then
+            // change them without a copy.
             owedInterest = nil
-            for filter in change.removed where added.remove(filter) == nil { removed.insert(filter) }
-            for filter in change.added where removed.remove(filter) == nil { added.insert(filter) }
-            owedInterest = .change(base: base, added: added, removed: removed)
+            merged.merge(change)
+            owedInterest = .change(merged)
         }
     }
 
@@ -137,20 +136,16 @@ package struct AnnouncementProgress {
         return items
     }
 
-    /// Removes the queued change of this node's subscription filters, and returns its parts.
-    package mutating func drainInterest(_ interests: InterestAnnouncements) -> [LaneItem] {
-        var items: [LaneItem] = []
+    /// Removes and returns the queued change of this node's subscription filters, if there is one.
+    package mutating func drainInterest(_ interests: InterestAnnouncements) -> InterestDifference? {
+        defer { owedInterest = nil }
         switch owedInterest {
-        case nil: break
+        case nil: return nil
         case .all:
             interestFrame = nil
-            items += LaneItem.interest(base: 0, version: interests.version, added: interests.filters, removed: [])
-        case .change(let base, let added, let removed):
-            items += LaneItem.interest(
-                base: base, version: interests.version, added: added.sorted(), removed: removed.sorted())
+            return interests.whole
+        case .change(let change): return change
         }
-        owedInterest = nil
-        return items
     }
 
     /// Notes that an item was added to a frame.

@@ -7,8 +7,8 @@ struct InterestQueue {
     /// Once this many bytes of filters are in flight, further parts wait for the peer's acknowledgement.
     private static let windowBytes = 256 * 1_024
 
-    /// The parts that are not sent yet, last part first.
-    private var unsent: [LaneItem] = []
+    /// The parts that are not sent yet.
+    private var unsent = InterestDifference.Parts()
     /// The frame number and size of each part that may still be in flight, oldest first.
     private var sent: [(frame: UInt64, bytes: Int)] = []
     private var sentBytes = 0
@@ -17,9 +17,9 @@ struct InterestQueue {
     var isEmpty: Bool { unsent.isEmpty }
 
     /// Queues the parts of the next change. The queue must be empty.
-    mutating func start(_ parts: [LaneItem]) {
+    mutating func start(_ difference: InterestDifference) {
         precondition(isEmpty, "the previous change is not sent yet")
-        unsent = Array(parts.reversed())
+        unsent = difference.parts
     }
 
     /// Moves the next part into `body`, which must become the next frame of `window`.
@@ -30,7 +30,7 @@ struct InterestQueue {
         let received: Int = sent.firstIndex(where: { !window.isReceived($0.frame) }) ?? sent.count
         for index in 0..<received { sentBytes -= sent[index].bytes }
         sent.removeFirst(received)
-        guard sentBytes < Self.windowBytes, let part = unsent.popLast() else { return nil }
+        guard sentBytes < Self.windowBytes, let part = unsent.next() else { return nil }
         let sizeBefore = body.bytes.count
         body.append(part)
         let size = body.bytes.count - sizeBefore

@@ -12,26 +12,6 @@ extension LaneItem {
     /// positions. Older builds also keep only the last part of a list of counts.
     static let wholeBytes = 1_024 * 1_024
 
-    /// Builds the items that tell a peer which topic filters this node subscribes to. The items contain the changes
-    /// from version `base` to `version`. If `base` is 0, they contain the complete list of filters.
-    ///
-    /// A long list is split into several items, and only the last one contains the new version. So the peer confirms
-    /// the version only after all items have arrived.
-    static func interest(
-        base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]
-    ) -> [LaneItem] {
-        let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
-        let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // Only the last part carries the new version number, so that the peer cannot confirm that version before it has
-        // all parts. The earlier parts carry the placeholder version `partial`.
-        let partial = base == 0 ? LocalInterest.emptyVersion : base
-        return parts.enumerated().map { number, part in
-            .interest(
-                base: number == 0 ? base : partial, version: number == parts.count - 1 ? version : partial,
-                added: part.filter(\.isAdded).map(\.filter), removed: part.filter { !$0.isAdded }.map(\.filter))
-        }
-    }
-
     /// Returns the items that confirm to a peer that this node has applied `version` of the peer's subscription
     /// filters. The items also carry `highWatermarks`. If that list is long, it is split into several items, and only
     /// the last item contains the version.
