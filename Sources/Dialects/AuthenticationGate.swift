@@ -34,14 +34,14 @@ package struct AuthenticationGate: Sendable {
     /// Checks whether an unauthenticated client may send this message. If not, returns a request that only makes the
     /// broker reply with `authenticationRequired`. The caller submits that request instead of the message.
     ///
-    /// Returns nil if the message is allowed. Also returns nil for a malformed message, so that the protocol handler
-    /// can refuse it in the protocol's own format.
+    /// Returns nil if the message is allowed. Also returns nil unless the message is a valid JSON object with exactly
+    /// one type, which is a string. Each protocol handler refuses such a message in its own format. The gate refuses
+    /// all other malformed messages itself, because a handler may accept them.
     func refusal(of text: [UInt8]) -> Request? {
-        guard !allowed.isEmpty, let fields = try? JSONView(parsing: text).fields([key, "id"]),
-            let type = fields[0]?.string,
-            !allowed.contains(type)
+        guard !allowed.isEmpty, let message = try? JSONView(parsing: text),
+            let type = try? message.fields([key])[0]?.string, !allowed.contains(type)
         else { return nil }
-        let id: [UInt8]? = fields[1].flatMap { id in
+        let id: [UInt8]? = message["id"].flatMap { id in
             let isIdentifier = id.kind == .string || id.kind == .number
             return isIdentifier && id.bytes.count <= LiveMessage.idLimit ? Array(id.bytes) : nil
         }

@@ -62,6 +62,29 @@ struct AuthenticationGateTests {
         }
     }
 
+    @Test(
+        "cannot get a request past the gate by adding unusual fields",
+        arguments: [
+            ("/live", #""method":"subscribe","attributes":{"topicName":"a"}"#),
+            ("/api/v1/stream", #""type":"subscribe","payload":{"topics":["a"]}"#),
+            ("/ws", #""type":"subscribe","data":{"events":["a"]}"#),
+            ("/graphql/ws", #""type":"subscribe","id":"1","payload":{"query":"{ topics { name } }"}"#),
+        ],
+        [
+            #""id":1,"id":1"#, #""type":"ping","method":"ping""#, #""\u0074ype":"ping","\u006dethod":"ping""#,
+            #""a":"# + String(repeating: "[", count: 100) + String(repeating: "]", count: 100),
+        ])
+    func unusualFields(message: (path: String, fields: String), extra: String) {
+        for text in ["{\(message.fields),\(extra)}", "{\(extra),\(message.fields)}"] {
+            for case .request(let request) in conversation(message.path).stepsBeforeAuthentication(
+                for: Array(text.utf8))
+            {
+                if case .refuse = request.command { continue }
+                Issue.record("\(text) was passed on as \(request.command)")
+            }
+        }
+    }
+
     @Test("is disconnected if it sends a GraphQL document, which is not parsed")
     func graphQL() {
         let text = #"{"id":"1","type":"subscribe","payload":{"query":"{"}}"#
