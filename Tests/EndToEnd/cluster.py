@@ -189,12 +189,12 @@ class Node:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
     def call(self, method, path, body=None, token=None):
-        """Sends an HTTP request. Returns (status, value); the value is parsed JSON or text."""
+        """Sends an HTTP request with bytes or JSON. Returns (status, value); the value is parsed JSON or text."""
         headers = {"Content-Type": "application/json"}
         token = token or self.token
         if token:
             headers["Authorization"] = f"Bearer {token}"
-        content = None if body is None else json.dumps(body).encode()
+        content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         request = urllib.request.Request(f"http://{self.front}{path}", content, headers, method=method)
         try:
             with urllib.request.urlopen(request, timeout=LIMIT) as answer:

@@ -11,7 +11,7 @@ from websockets.exceptions import ConnectionClosed
 
 import mqtt
 from bystanders import cpu_seconds, memory
-from cluster import LIMIT, Cluster
+from cluster import LIMIT, Cluster, eventually
 from crowd import connection
 from live import Gone, Refused, connect
 from loop_probes import PONG, loop_cpu_seconds
@@ -324,6 +324,59 @@ def test_a_rustydb_unsubscribe_does_not_cost_more_if_the_subscriptions_are_large
             return cost_of_replies(one_loop, wire, [{"type": "unsubscribe", "payload": {"topic": "a"}}] * 500)
 
     assert cost(100) < cost(1) * TOLERANCE + 0.2
+
+
+def check_that_marks_cost_little(cost):
+    """Compares `cost(name)` for a name of plain letters and for one whose combining marks must be reordered."""
+    marks = "\u0344" * 47 + "\u0316" * 40 + "\u0334" * 38
+    plain = cost("\u00e6" * len(marks))
+    assert cost(marks) < 3 * plain + 0.2
+
+
+def test_a_sqlatte_subscribe_does_not_normalize_the_earlier_event_types_again(one_loop):
+    def cost(name):
+        first = {"type": "subscribe", "data": {"events": [f"{name}{number}" for number in range(99)]}}
+        changes = [{"type": kind, "data": {"events": ["a"]}} for kind in ("subscribe", "unsubscribe")]
+        with contextlib.closing(Wire(one_loop, "/ws")) as wire:
+            cost_of_replies(one_loop, wire, [first])
+            return cost_of_replies(one_loop, wire, changes * 25)
+
+    check_that_marks_cost_little(cost)
+
+
+def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
+    ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
+
+    def cost(name):
+        message = {f"{name}{number}": 0 for number in range(1_000)}
+        request = {"method": "publish", "attributes": {"topicName": "streams/1", "event": "error", "message": message}}
+        frame = masked(0x81, json.dumps(request, ensure_ascii=False).encode())
+
+        def exchange():
+            for _ in range(20):
+                wire.socket.sendall(frame)
+                while not any(text.startswith('{"type":"error"') for text in subscriber.receive()):
+                    pass
+
+        return cpu_seconds(one_loop, exchange)
+
+    with contextlib.closing(Wire(one_loop, "/ws/streams/")) as subscriber:
+        eventually("NewLoom has subscribed", lambda: one_loop.metric("roost_subscriptions") > 0)
+        check_that_marks_cost_little(cost)
+
+
+def test_the_names_of_unused_graphql_variables_are_not_normalized(one_loop):
+    def cost(name):
+        request = {"query": "{ __typename }", "variables": {f"{name}{number}": 0 for number in range(1_000)}}
+        body = json.dumps(request, ensure_ascii=False).encode()
+
+        def exchange():
+            for _ in range(20):
+                assert one_loop.call("POST", "/graphql", body) == (200, {"data": {"__typename": "Query"}})
+
+        return cpu_seconds(one_loop, exchange)
+
+    check_that_marks_cost_little(cost)
 
 
 @pytest.mark.parametrize("packet_limit", [None, 1_000])

@@ -150,8 +150,10 @@ enum NewLoomEvents {
         guard view.kind == .object else { return writer.raw(view.bytes) }
         writer.beginObject()
         var hasTime = false
-        for (key, value) in view.members() where key != "type" && key != "stream_id" {
-            if key == "timestamp" { hasTime = true }
+        for (key, value) in view.members() {
+            // Compare bytes, because `==` is slow for keys that are full of combining marks.
+            if key.hasSameBytes(as: "type") || key.hasSameBytes(as: "stream_id") { continue }
+            if key.hasSameBytes(as: "timestamp") { hasTime = true }
             writer.key(key)
             writer.raw(value.bytes)
         }

@@ -73,23 +73,24 @@ enum SQLatteRequests {
     }
 
     /// Parses `events`, an array of event types, and removes duplicates.
-    static func events(_ data: JSONView) throws(Refusal) -> [String] {
+    static func events(_ data: JSONView) throws(Refusal) -> [SQLatteEventType] {
         let attributes = LiveAttributes(view: data)
         guard let events = try attributes.value("events") else {
             throw .invalidMessage("\"events\" is missing; it must be an array of event types")
         }
         guard events.kind == .array else { throw attributes.wrong("events", events, "an array of event types") }
-        var names: [String] = []
+        var names: [SQLatteEventType] = []
         guard events.elementCount <= eventLimit else { throw .subscriptionLimit(eventLimit) }
         for element in events.elements() {
             guard let name = element.string, !name.isEmpty, name.utf8.count <= eventBytes else {
                 throw attributes.wrong("events", element, "an array of strings of 1 to \(eventBytes) bytes")
             }
-            if SQLatteReplies.ownTypes.contains(name) {
+            // The types of the protocol are ASCII. Hashing a non-ASCII name could be slow.
+            if name.utf8.allSatisfy({ $0 < 0x80 }), SQLatteReplies.ownTypes.contains(name) {
                 throw .invalidMessage(
                     "\"\(name)\" is a message of the protocol, not an event; you cannot subscribe to it")
             }
-            names.append(name)
+            names.append(SQLatteEventType(name))
         }
         guard !names.isEmpty else { throw .invalidMessage("\"events\" is empty; name at least one event type") }
         return names.unique

@@ -50,8 +50,8 @@ enum SQLatteReplies {
     }
 
     /// Encodes the list of event types that the client is subscribed to.
-    static func eventTypes(_ type: StaticString, _ events: [String]) -> [UInt8] {
-        message(type) { names("events", events, to: &$0) }
+    static func eventTypes(_ type: StaticString, _ events: [SQLatteEventType]) -> [UInt8] {
+        message(type) { names("events", events.map(\.name), to: &$0) }
     }
 
     static func gap(_ topic: TopicName, _ gap: Gap) -> [UInt8] {

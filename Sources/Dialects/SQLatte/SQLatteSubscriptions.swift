@@ -6,11 +6,8 @@ import Model
 /// `schedule_executed` comes only from the topic `$schedules`. `query_completed` comes from the conversation itself.
 /// All other types may come from any topic that the user may read, including topics that are created later.
 struct SQLatteSubscriptions {
-    static let scheduleExecuted = "schedule_executed"
-    static let queryCompleted = "query_completed"
-
     /// The event types, in the order in which the client subscribed to them.
-    private(set) var events: [String] = []
+    private(set) var events: [SQLatteEventType] = []
     /// The `subscribe` and `unsubscribe` requests that are not answered yet. `text` is the prepared answer for the
     /// client. `missing` is the number of replies that must still come from the broker before the answer is sent.
     private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
@@ -21,7 +18,7 @@ struct SQLatteSubscriptions {
     /// The total size of the prepared answers in `waiting`, in bytes.
     var heldBytes: Int { waiting.values.reduce(0) { $0 + $1.text.count } }
 
-    var reportsCompletions: Bool { events.contains(Self.queryCompleted) }
+    var reportsCompletions: Bool { events.contains(.queryCompleted) }
 
     /// The filter for the topic `$schedules`. It uses a wildcard so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {
@@ -30,7 +27,7 @@ struct SQLatteSubscriptions {
     }()
 
     /// Adds event types.
-    mutating func add(_ names: [String]) throws(Refusal) -> [DialectStep] {
+    mutating func add(_ names: [SQLatteEventType]) throws(Refusal) -> [DialectStep] {
         let known = Set(events)
         let wanted = events + names.filter { !known.contains($0) }
         guard wanted.count <= SQLatteRequests.eventLimit else { throw .subscriptionLimit(SQLatteRequests.eventLimit) }
@@ -38,17 +35,17 @@ struct SQLatteSubscriptions {
     }
 
     /// Removes event types.
-    mutating func remove(_ names: [String]) throws(Refusal) -> [DialectStep] {
+    mutating func remove(_ names: [SQLatteEventType]) throws(Refusal) -> [DialectStep] {
         let (known, removed) = (Set(events), Set(names))
         if let unknown = names.first(where: { !known.contains($0) }) {
-            throw .invalidMessage("you are not subscribed to \"\(unknown)\"")
+            throw .invalidMessage("you are not subscribed to \"\(unknown.name)\"")
         }
         let wanted = events.filter { !removed.contains($0) }
         return try change(to: wanted, "unsubscribe", saying: SQLatteReplies.eventTypes("unsubscribed", wanted))
     }
 
     private mutating func change(
-        to wanted: [String], _ method: String, saying text: [UInt8]
+        to wanted: [SQLatteEventType], _ method: String, saying text: [UInt8]
     ) throws(Refusal) -> [DialectStep] {
         guard waiting.count < Self.waitingLimit else { throw .rateLimited }
         var commands: [Command] = []
@@ -58,7 +55,8 @@ struct SQLatteSubscriptions {
             commands.append(
                 after.isEmpty
                     ? .unsubscribe([filter])
-                    : .subscribe(Command.Subscribe(filters: [filter], conditions: [.anyEvent(after)])))
+                    : .subscribe(Command.Subscribe(filters: [filter], conditions: [.anyEvent(after.map(\.brokerName))]))
+            )
         }
         events = wanted
         lastNumber &+= 1
@@ -68,9 +66,9 @@ struct SQLatteSubscriptions {
         return commands.map { .request(Request(reference: reference, command: $0)) }
     }
 
-    private static func names(_ events: [String], _ filter: TopicFilter) -> [String] {
+    private static func names(_ events: [SQLatteEventType], _ filter: TopicFilter) -> [SQLatteEventType] {
         events.filter { name in
-            name != queryCompleted && (name == scheduleExecuted) == (filter == schedules)
+            name != .queryCompleted && (name == .scheduleExecuted) == (filter == schedules)
         }
     }
 

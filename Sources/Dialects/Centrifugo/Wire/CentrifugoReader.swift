@@ -100,7 +100,7 @@ struct CentrifugoReader {
         if !encoded.isEmpty {
             guard let decoded = base64Decode(encoded.utf8) else { throw Self.wrong("b64" + name, "base64") }
             bytes = decoded
-        } else if let view = members.last(where: { $0.key == name })?.value {
+        } else if let view = member(named: name) {
             return CentrifugoData(bytes: Array(view.bytes), type: .json)
         } else if case .bytes(let slice) = value(name, number), !slice.isEmpty {
             bytes = Array(slice)
@@ -151,10 +151,13 @@ struct CentrifugoReader {
         try members.map { member throws(Refusal) in (member.key, try Self.text(.json(member.value), member.key)) }
     }
 
+    private func member(named name: String) -> JSONView? {
+        // Compare bytes, because `==` is slow for keys that are full of combining marks.
+        members.last { $0.key.hasSameBytes(as: name) }?.value
+    }
+
     private func value(_ name: String, _ number: UInt64) -> Value? {
-        // Compare the lengths first. Swift compares strings slowly if they contain many Unicode combining marks.
-        let member = members.last { $0.key.utf8.count == name.utf8.count && $0.key == name }
-        if let view = member?.value { return view.isNull ? nil : .json(view) }
+        if let view = member(named: name) { return view.isNull ? nil : .json(view) }
         return records.last { $0.number == number }?.value
     }
 

@@ -17,7 +17,9 @@ struct GraphQLCoercion {
         var values: Values = [:]
         var itemCount = 0
         // Build a dictionary once. There can be thousands of variables, and searching the JSON for each would be slow.
-        let views = Dictionary(given?.members() ?? []) { first, _ in first }
+        // Leave out the keys that cannot be names, because those with many combining marks are slow to hash.
+        let members = (given?.members() ?? []).filter { $0.key.utf8.allSatisfy { $0 < 0x80 } }
+        let views = Dictionary(members) { first, _ in first }
         for definition in definitions {
             if let view = views[definition.name] {
                 do throws(Mismatch) {
