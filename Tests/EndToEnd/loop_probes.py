@@ -40,10 +40,13 @@ def _ping(wire, loop):
     """Returns the CPU time that the loop used while a ping was unanswered."""
     wire.say("ping")
     start = end = _cpu_seconds(loop)
+    # Unlike `select`, `poll` also works in a test that has opened more than 1,024 sockets.
+    readable = select.poll()
+    readable.register(wire.socket, select.POLLIN)
     for _ in range(int(LIMIT / INTERVAL)):
         # A reading counts only if the response is still missing afterwards. So delays of this process add nothing.
         reading = _cpu_seconds(loop)
-        if not select.select([wire.socket], [], [], INTERVAL)[0]:
+        if not readable.poll(INTERVAL * 1_000):
             end = reading
         elif PONG in wire.receive():
             return end - start

@@ -7,7 +7,7 @@ import pytest
 
 import mqtt
 from cluster import Cluster, eventually
-from crowd import frame, raw
+from crowd import frame, raise_own_limit, raw
 from loop_probes import loop_cpu_seconds, probed_loops
 from test_eviction import send
 from test_large_fan_out import next_text
@@ -113,4 +113,30 @@ def test_a_loop_answers_pings_during_one_small_notice_for_many_subscriptions(nod
         with probed_loops(node, 1) as delays:
             total = loop_cpu_seconds(node, notify)
         # On a fast machine, the loop's first 50 ms are a large part of the total.
+        assert max(delay for delay, _ in delays) < 0.05 + total / 2
+
+
+def test_a_loop_answers_pings_while_it_encodes_one_small_row_for_each_connection(node, connect_client):
+    def write():
+        # NewLoom compares this id with the topic's name, which is slow because of the combining marks.
+        writer.publish(topic, {"chat_id": marks[::-1] * 15}, key="public")
+        for stream in streams:
+            assert json.loads(next_text(stream))["type"] == "event"
+
+    raise_own_limit()
+    marks = "\u0323" * 60 + "\u0301" * 60
+    topic = f"chat/q{marks}"
+    writer = connect_client(node)
+    writer.create(topic, kind="table")
+    # Once a table has a private row, the loop serves its subscribers one by one.
+    writer.publish(topic, 1, key="private", readers={"users": ["ann"]})
+    with ExitStack() as stack:
+        streams = []
+        for _ in range(3_000):
+            wire, stream = raw(node, "/ws/chat/")
+            stack.enter_context(wire)
+            streams.append(stack.enter_context(stream))
+        eventually("all have subscribed", lambda: node.metric("roost_subscriptions") == len(streams))
+        with probed_loops(node, 1) as delays:
+            total = loop_cpu_seconds(node, write)
         assert max(delay for delay, _ in delays) < 0.05 + total / 2

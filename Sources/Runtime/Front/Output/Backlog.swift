@@ -94,27 +94,25 @@ extension ClientConnection {
 
     /// Decides whether a notice can be written now or must wait in the backlog.
     ///
-    /// - Parameter session: the connection's main session, or an additional session (``BranchID``).
+    /// - Parameters:
+    ///   - session: the connection's main session, or an additional session (``BranchID``).
+    ///   - isShared: whether the notice is a message that is encoded once for many receivers. Ignored for a
+    ///     branch, because each branch needs its own frame.
     /// - Returns: true if the caller must write the notice; false if it was added to the backlog, or if the connection
     ///   is closing.
-    func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
+    func admit(_ notice: Notice, for session: ConnectionID, isShared: Bool = false) -> Bool {
         guard stage == .open else { return false }
-        if case .event(let item) = notice {
+        switch notice {
+        case .event(let item):
             // A session can outlive its socket. Do not encode messages that nobody can receive.
             guard transport != nil else { return false }
             // Rendering may read the whole payload, even if the result is short.
             loop.outputBudget.countRead(item.record.payloadCount)
-            startBacklogIfLoopIsBusy()
-        }
-        // A loop can have far more branches than connections, so even one small notice for each can take seconds.
-        if session != self.connection, transport != nil {
-            switch notice {
-            case .event, .gap, .cursor, .subscriptionEnded:
-                loop.outputBudget.countBranchNotice()
-                loop.scheduleFlush()
-                startBacklogIfLoopIsBusy()
-            default: break
-            }
+            if isShared, session == self.connection { startBacklogIfLoopIsBusy() } else { chargeNotice() }
+        case .gap, .cursor, .subscriptionEnded:
+            // A loop can have far more branches than connections, so even one tiny notice for each can take seconds.
+            if session != self.connection, transport != nil { chargeNotice() }
+        default: break
         }
         guard isCongested || backlog != nil, let connection else { return true }
         guard backlog?.entries.count ?? 0 < Backlog.entryLimit else {
@@ -142,6 +140,13 @@ extension ClientConnection {
             return false
         default: return true
         }
+    }
+
+    /// Counts a notice that is encoded for this client alone towards the loop's ``OutputBudget``.
+    private func chargeNotice() {
+        loop.outputBudget.countNotice()
+        loop.scheduleFlush()
+        startBacklogIfLoopIsBusy()
     }
 
     /// Makes all further output wait in a backlog if the loop has used up its ``OutputBudget``. The caller must then

@@ -26,7 +26,7 @@ extension FrontLoop {
                 for (session, itsForm) in zip(members.connections, members.forms) where itsForm == form {
                     guard let owner = sessions.owner(of: session), let client = owner.client else { continue }
                     // If the client is congested or the loop is busy, `admit` may postpone the message.
-                    if client.admit(.event(item), for: session) { write(&event, to: owner) }
+                    if client.admit(.event(item), for: session, isShared: true) { write(&event, to: owner) }
                 }
             }
         }

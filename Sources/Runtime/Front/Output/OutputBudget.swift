@@ -1,4 +1,5 @@
-/// Limits the work that an event loop does between two flushes for the receivers of large messages, and for branches.
+/// Limits the work that an event loop does between two flushes for the receivers of large messages, and for those whose
+/// notices it encodes separately.
 ///
 /// A message may have to be rendered, encrypted or copied once for each receiver. When the budget is used up, the
 /// remaining receivers get the message through their ``Backlog``, which the loop writes with breaks.
@@ -12,15 +13,15 @@ struct OutputBudget {
     private static var bytesPerBroadcast: Int { 256 << 20 }
     /// Smaller messages do not count, because their size adds little to the fixed cost of a receiver.
     private static var largeBytes: Int { 4_096 }
-    /// The CPU time after which notices for branches must wait: 50 ms. Their cost depends on what the client has
-    /// selected, so their size says little about it.
+    /// The CPU time after which separately encoded notices must wait: 50 ms. Their cost depends on their content and
+    /// on what the client has selected, so their size says little about it.
     private static var nanosecondsPerTick: Int64 { 50_000_000 }
     private static var noticesPerClockReading: Int { 64 }
 
     // Reading and writing count separately, so that a rendered message does not use the budget twice.
     private var readBytes = 0
     private var writtenBytes = 0
-    private var branchNotices = 0
+    private var notices = 0
     /// In the thread's CPU time. The first reading of the clock sets it.
     private var deadline = Int64.max
     private var isLate = false
@@ -42,10 +43,10 @@ struct OutputBudget {
         if Self.isLarge(byteCount, frames: 1) { readBytes += byteCount }
     }
 
-    /// Counts a notice for a branch. The caller must schedule a flush, which ends the measurement.
-    mutating func countBranchNotice() {
-        branchNotices += 1
-        guard branchNotices.isMultiple(of: Self.noticesPerClockReading), !isLate else { return }
+    /// Counts a separately encoded notice. The caller must schedule a flush, which ends the measurement.
+    mutating func countNotice() {
+        notices += 1
+        guard notices.isMultiple(of: Self.noticesPerClockReading), !isLate else { return }
         let now = nanoseconds(of: .thread)
         deadline = min(deadline, now + Self.nanosecondsPerTick)
         isLate = now > deadline
