@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import string
+import unicodedata
 
 import pytest
 from websockets.exceptions import ConnectionClosed
@@ -326,9 +327,18 @@ def test_a_rustydb_unsubscribe_does_not_cost_more_if_the_subscriptions_are_large
     assert cost(100) < cost(1) * TOLERANCE + 0.2
 
 
-def check_that_marks_cost_little(cost):
+def cost_of_subscribing(node, wire, names, **options):
+    """Subscribes to all names with one request, and returns the CPU time that the node needs for it."""
+
+    def exchange():
+        wire.say("subscribe", id="1", topicName=names, **options)
+        await_responses(wire, len(names))
+
+    return cpu_seconds(node, exchange)
+
+
+def check_that_marks_cost_little(cost, marks="\u0344" * 47 + "\u0316" * 40 + "\u0334" * 38):
     """Compares `cost(name)` for a name of plain letters and for one whose combining marks must be reordered."""
-    marks = "\u0344" * 47 + "\u0316" * 40 + "\u0334" * 38
     plain = cost("\u00e6" * len(marks))
     assert cost(marks) < 3 * plain + 0.2
 
@@ -342,6 +352,14 @@ def test_a_sqlatte_subscribe_does_not_normalize_the_earlier_event_types_again(on
             return cost_of_replies(one_loop, wire, changes * 25)
 
     check_that_marks_cost_little(cost)
+
+
+def test_another_spelling_of_a_topic_is_normalized_only_once(one_loop, wire):
+    def cost(name):
+        ask_all(wire, "create-topic", [{"topicName": unicodedata.normalize("NFC", name)}])
+        return cost_of_subscribing(one_loop, wire, [name] * 1_000, respond=True)
+
+    check_that_marks_cost_little(cost, "\u0301" * 47 + "\u0316" * 40 + "\u0334" * 38)
 
 
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):

@@ -44,27 +44,6 @@ extension String {
         var (first, second) = (self, other)
         return first.withUTF8 { first in second.withUTF8 { first.lexicographicallyPrecedes($0) } }
     }
-
-    /// Whether this text sorts before `other` when both are normalized. Unlike `<`, this method defines a total order,
-    /// which a binary search needs.
-    ///
-    /// With `<`, three texts can form a cycle: a < b, b < c and c < a. The cause is that `<` skips normalization if one
-    /// text is a byte prefix of the other. But normalization can change the result, because it may reorder combining
-    /// marks.
-    package func precedes(_ other: String) -> Bool {
-        let (count, otherCount) = (utf8.count, other.utf8.count)
-        guard count != otherCount else { return self < other }
-        let longer = count > otherCount ? utf8 : other.utf8
-        let next = longer[longer.index(longer.startIndex, offsetBy: Swift.min(count, otherCount))]
-        // `next` is the first extra byte of the longer text, such as "c" for "ab" and "abc". The operator `<` can be
-        // wrong only if this byte starts a combining mark. Such marks are U+0300 or higher, so their first byte is at
-        // least 0xCC.
-        guard next >= 0xCC else { return self < other }
-        // `<` skips normalization if one text is a prefix of the other. After a NUL is appended to both, neither is a
-        // prefix.
-        let (terminated, otherTerminated): (String, String) = (self + "\u{0}", other + "\u{0}")
-        return terminated < otherTerminated
-    }
 }
 
 extension Hasher {
@@ -89,37 +68,5 @@ package struct NameHash: Hashable, Sendable {
         var (composed, hasher) = (name.composed, Hasher())
         composed.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
         value = hasher.finalize()
-    }
-}
-
-/// Cached results of normalizing a topic name or filter to Unicode Normalization Form C.
-///
-/// Swift normalizes a string each time it hashes or compares it. That takes 30 µs for a name full of combining marks,
-/// and sorting such names would block a thread for seconds. With this cache, each name is hashed only once, and names
-/// that are already normalized are sorted by their bytes.
-struct NormalForm: Sendable {
-    /// Holds ``hash`` in the upper 31 bits and ``isComposed`` in the lowest bit. Because of padding, a separate `Bool`
-    /// would add 8 bytes to every struct that holds a topic name and a generation number.
-    private let bits: UInt32
-
-    /// The hash of the normalized text. It differs from process to process.
-    var hash: UInt32 { bits >> 1 }
-    /// Whether the original text was already normalized. Normalized texts can be compared byte by byte.
-    var isComposed: Bool { bits & 1 == 1 }
-
-    init(of text: String) {
-        var (text, hasher) = (text, Hasher())
-        let isASCII = text.withUTF8 { bytes in
-            guard bytes.allSatisfy({ $0 < 0x80 }) else { return false }
-            hasher.combine(bytes: UnsafeRawBufferPointer(bytes))
-            return true
-        }
-        var isComposed = true
-        if !isASCII {
-            let composed = text.composedBytes
-            composed.withUnsafeBytes { hasher.combine(bytes: $0) }
-            isComposed = composed.elementsEqual(text.utf8)
-        }
-        bits = UInt32(truncatingIfNeeded: hasher.finalize()) << 1 | (isComposed ? 1 : 0)
     }
 }

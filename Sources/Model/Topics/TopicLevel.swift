@@ -1,6 +1,6 @@
 /// One level of a topic name or filter, reduced to a number that is cheap to compare.
 ///
-/// Swift normalizes strings to compare them, which takes up to 60 µs for a level full of combining marks. To avoid
+/// Swift normalizes strings to compare them, which takes up to 100 µs for a level full of combining marks. To avoid
 /// this, each level is hashed once, and only the hashes are compared. Different Unicode spellings of a text have the
 /// same hash.
 ///
@@ -17,14 +17,9 @@ struct TopicLevel: Hashable, Sendable {
     var isWildcard: Bool { self == .one || self == .rest }
 
     /// The levels of a valid name or filter.
-    ///
-    /// - Parameter form: says whether `text` is already in Unicode Normalization Form C. If not, it is normalized
-    ///   first.
-    static func all(in text: String, _ form: NormalForm) -> [TopicLevel] {
+    static func all(in spelling: Spelling) -> [TopicLevel] {
         // It is safe to normalize before splitting: normalization never adds or removes a `/`, `+` or `#`.
-        guard form.isComposed else { return text.composedBytes.withUnsafeBufferPointer { all(inComposed: $0) } }
-        var text = text
-        return text.withUTF8 { all(inComposed: $0) }
+        spelling.withComposedBytes(all(inComposed:))
     }
 
     private static func all(inComposed bytes: UnsafeBufferPointer<UInt8>) -> [TopicLevel] {

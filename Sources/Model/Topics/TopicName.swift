@@ -1,8 +1,10 @@
 /// A topic name, made of levels separated by `/`. It has 1 to 255 bytes of UTF-8. Control characters, `,`, `+` and `#`
 /// are not allowed.
 package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible {
-    package let text: String
-    fileprivate let normalForm: NormalForm
+    fileprivate let spelling: Spelling
+
+    /// The name as it was spelled.
+    package var text: String { spelling.text }
 
     /// The maximum length of a name, in bytes of UTF-8.
     package static let maximumLength = 255
@@ -13,25 +15,22 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     }
 
     /// Creates a name from text that is already validated.
-    fileprivate init(checked text: String, normalForm: NormalForm? = nil) {
-        self.text = text
-        self.normalForm = normalForm ?? NormalForm(of: text)
-    }
+    fileprivate init(checked text: String) { spelling = Spelling(text) }
+
+    fileprivate init(spelling: Spelling) { self.spelling = spelling }
 
     /// The hashes of the name's levels, used to match the name against filters.
-    var hashedLevels: [TopicLevel] { TopicLevel.all(in: text, normalForm) }
+    var hashedLevels: [TopicLevel] { TopicLevel.all(in: spelling) }
 
     /// Whether this is a system topic: its first level starts with `$`.
-    package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
+    package var isSystem: Bool { spelling.isSystem }
 
-    /// Whether the name is in Unicode Normalization Form C. Other names are slow to sort and to match with wildcards.
-    package var isComposed: Bool { normalForm.isComposed }
+    /// Whether the name is in Unicode Normalization Form C.
+    package var isComposed: Bool { spelling.isComposed }
 
     /// The same name in Unicode Normalization Form C. The result can be longer than ``maximumLength``, so use it only
     /// for comparisons.
-    package var composed: TopicName {
-        normalForm.isComposed ? self : TopicName(checked: String(decoding: text.composedBytes, as: UTF8.self))
-    }
+    package var composed: TopicName { spelling.isComposed ? self : TopicName(checked: spelling.composed) }
 
     /// Whether this is a system topic with only one level, such as `$groups`. The broker needs these topics for itself,
     /// so they can be created even when a memory limit is reached.
@@ -74,19 +73,14 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// A precomputed hash for a ``HashIndex``. Within one process, equal names have equal hashes. Another process may
     /// compute a different hash.
-    package var shortHash: UInt32 { normalForm.hash }
+    package var shortHash: UInt32 { spelling.hash }
 
-    package static func == (left: TopicName, right: TopicName) -> Bool {
-        left.normalForm.hash == right.normalForm.hash && left.text == right.text
-    }
+    package static func == (left: TopicName, right: TopicName) -> Bool { left.spelling == right.spelling }
 
-    package func hash(into hasher: inout Hasher) { hasher.combine(normalForm.hash) }
+    package func hash(into hasher: inout Hasher) { spelling.hash(into: &hasher) }
 
-    /// Orders names by the UTF-8 bytes of their normal form. To sort many names, use `sorted(byTopic:then:)`.
-    package static func < (left: TopicName, right: TopicName) -> Bool {
-        guard left.normalForm.isComposed, right.normalForm.isComposed else { return left.text.precedes(right.text) }
-        return left.text.bytesPrecede(right.text)
-    }
+    /// Orders names by the UTF-8 bytes of their normal form.
+    package static func < (left: TopicName, right: TopicName) -> Bool { left.spelling.precedes(right.spelling) }
 }
 
 extension TopicName {
@@ -97,13 +91,7 @@ extension TopicName {
         fileprivate let composed: String
 
         /// The position of a name; nil stands for the position before all names.
-        package init(_ name: TopicName?) {
-            guard let name, !name.normalForm.isComposed else {
-                composed = name?.text ?? ""
-                return
-            }
-            composed = String(decoding: name.text.composedBytes, as: UTF8.self)
-        }
+        package init(_ name: TopicName?) { composed = name?.spelling.composed ?? "" }
 
         private init(composed: String) { self.composed = composed }
 
@@ -118,14 +106,11 @@ extension TopicName {
     }
 
     /// Whether this name sorts before a position.
-    package func precedes(_ position: Position) -> Bool {
-        normalForm.isComposed ? text.bytesPrecede(position.composed) : Position(self).precedes(position)
-    }
+    package func precedes(_ position: Position) -> Bool { Position(self).precedes(position) }
 }
 
 extension Sequence {
-    /// Sorts by topic name, and normalizes each name at most once. A sort with `<` gives the same order, but takes
-    /// seconds for thousands of names that are not normalized.
+    /// Sorts by topic name.
     ///
     /// `breakTie` tells whether the first of two elements with equal names sorts before the second.
     package func sorted(
@@ -192,10 +177,12 @@ extension String {
 /// `#` also matches its parent level: `a/#` matches `a`. A wildcard in the first level does not match names that start
 /// with `$`.
 package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConvertible {
-    package let text: String
     /// The filter's levels; empty if the filter has no wildcard.
     let levels: [TopicLevel]
-    private let normalForm: NormalForm
+    private let spelling: Spelling
+
+    /// The filter as it was spelled.
+    package var text: String { spelling.text }
 
     package init(_ text: String) throws(TopicNameError) {
         if let error = TopicNameError.first(in: text, allowing: "+#") { throw error }
@@ -208,25 +195,23 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             guard level == "+" || (level == "#" && index == levels.count - 1) else { throw .misplacedWildcard }
             hasWildcard = true
         }
-        self.text = text
-        let normalForm = NormalForm(of: text)
-        self.levels = hasWildcard ? TopicLevel.all(in: text, normalForm) : []
-        self.normalForm = normalForm
+        let spelling = Spelling(text)
+        self.levels = hasWildcard ? TopicLevel.all(in: spelling) : []
+        self.spelling = spelling
     }
 
     /// Whether the filter has `+` or `#`. This is much faster than comparing ``exact`` with nil, which copies the name.
     package var hasWildcard: Bool { !levels.isEmpty }
 
     /// The approximate memory that the filter's text and levels use, in bytes.
-    package var memorySize: Int { text.utf8.count + levels.count * MemoryLayout<TopicLevel>.stride }
+    package var memorySize: Int { spelling.memorySize + levels.count * MemoryLayout<TopicLevel>.stride }
 
     /// The topic name, if the filter has no wildcard.
-    package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text, normalForm: normalForm) : nil }
+    package var exact: TopicName? { levels.isEmpty ? TopicName(spelling: spelling) : nil }
 
     package init(_ name: TopicName) {
-        text = name.text
         levels = []
-        normalForm = name.normalForm
+        spelling = name.spelling
     }
 
     /// The levels before the first wildcard, for example `a/b` for the filter `a/b/+/c`. The value is nil if the filter
@@ -257,18 +242,13 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0].isWildcard { return false }
-        // If the filter's text is not in Unicode normal form, Swift would normalize it for every comparison, which is
-        // slow. So compare the hashes of the levels instead.
-        if !normalForm.isComposed { return covers(name.hashedLevels, isSystem: name.isSystem) }
-        let areComposed = name.normalForm.isComposed
-        var (filter, name) = (text, name.text)
-        return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0, areComposed: areComposed) } }
+        return spelling.withComposedBytes { filter in name.spelling.withComposedBytes { Self.matches(filter, $0) } }
     }
 
     /// Whether this filter matches every name that `other` matches.
     package func covers(_ other: TopicFilter) -> Bool {
         if let name = other.exact { return matches(name) }
-        return !levels.isEmpty && covers(other.levels, isSystem: other.text.utf8.first == UInt8(ascii: "$"))
+        return !levels.isEmpty && covers(other.levels, isSystem: other.spelling.isSystem)
     }
 
     /// Like `covers(_:)`, but takes the other name or filter already split into levels. Call this only on a filter that
@@ -286,11 +266,11 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     private typealias Bytes = UnsafeBufferPointer<UInt8>
 
-    /// Whether a valid filter matches a name.
+    /// Whether a valid filter matches a name. Both must be in Unicode Normalization Form C.
     ///
     /// The function works on bytes for speed, because one message can be checked against many filters. Slicing strings
     /// would cost 200 ns for each level of the name.
-    private static func matches(_ filter: Bytes, _ name: Bytes, areComposed: Bool) -> Bool {
+    private static func matches(_ filter: Bytes, _ name: Bytes) -> Bool {
         func level(of text: Bytes, from start: Int) -> Bytes {
             var end = start
             while end < text.count, text[end] != UInt8(ascii: "/") { end += 1 }
@@ -302,32 +282,21 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             if wanted.first == UInt8(ascii: "#") { return true }
             guard nameIndex <= name.count else { return false }
             let given = level(of: name, from: nameIndex)
-            if wanted.first != UInt8(ascii: "+") {
-                guard areComposed ? wanted.elementsEqual(given) : isSameLevel(wanted, given) else { return false }
-            }
+            guard wanted.first == UInt8(ascii: "+") || wanted.elementsEqual(given) else { return false }
             filterIndex += wanted.count + 1
             nameIndex += given.count + 1
         }
         return nameIndex > name.count
     }
 
-    /// Whether two levels are the same text. Different Unicode spellings of a text count as the same.
-    private static func isSameLevel(_ left: Bytes, _ right: Bytes) -> Bool {
-        if left.elementsEqual(right) { return true }
-        guard left.contains(where: { $0 >= 0x80 }) || right.contains(where: { $0 >= 0x80 }) else { return false }
-        return String(decoding: left, as: UTF8.self) == String(decoding: right, as: UTF8.self)
-    }
-
     package var description: String { text }
 
-    package static func == (left: TopicFilter, right: TopicFilter) -> Bool {
-        left.normalForm.hash == right.normalForm.hash && left.text == right.text
-    }
+    package static func == (left: TopicFilter, right: TopicFilter) -> Bool { left.spelling == right.spelling }
 
-    package func hash(into hasher: inout Hasher) { hasher.combine(normalForm.hash) }
+    package func hash(into hasher: inout Hasher) { spelling.hash(into: &hasher) }
 
     /// Orders filters by their UTF-8 bytes. Comparing the strings would normalize them, which is slow.
     package static func < (left: TopicFilter, right: TopicFilter) -> Bool {
-        left != right && left.text.bytesPrecede(right.text)
+        left != right && left.spelling.textPrecedes(right.spelling)
     }
 }
