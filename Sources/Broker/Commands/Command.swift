@@ -98,7 +98,10 @@ package enum Command: Sendable {
 
     /// The queue group that a subscriber wants to join. Each message goes to one member of the group.
     package struct GroupOptions: Equatable, Sendable {
-        package var name: String
+        package let name: String
+        /// `name` in Unicode Normalization Form C. One command can join this group in thousands of topics, and
+        /// normalizing the name for each would be slow.
+        let composedName: String
         /// Whether members acknowledge messages. Messages that are not acknowledged go to another member.
         package var acknowledges: Bool
         /// How long this member has to acknowledge a message; default 30 s.
@@ -106,6 +109,7 @@ package enum Command: Sendable {
 
         package init(name: String, acknowledges: Bool = false, timeout: Duration = .seconds(30)) {
             self.name = name
+            composedName = name.composed
             self.acknowledges = acknowledges
             self.timeout = timeout
         }

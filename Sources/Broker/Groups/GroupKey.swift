@@ -8,24 +8,24 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     package let topic: TopicName
     package let name: String
     /// `name` in Unicode Normalization Form C. Swift would normalize `name` for each hash and comparison, which is slow
-    /// for a name full of combining marks. So a key normalizes its name once, and then compares bytes.
+    /// for a name full of combining marks. So keys compare the bytes of this text.
     private let composedName: String
     private let nameHash: UInt32
     package let acknowledges: Bool
 
     package init(topic: TopicName, name: String, acknowledges: Bool) {
+        self.init(topic, Command.GroupOptions(name: name, acknowledges: acknowledges))
+    }
+
+    init(_ topic: TopicName, _ options: Command.GroupOptions) {
         self.topic = topic
-        self.name = name
-        self.acknowledges = acknowledges
-        var composed = name.utf8.allSatisfy { $0 < 0x80 } ? name : String(decoding: name.composedBytes, as: UTF8.self)
+        name = options.name
+        acknowledges = options.acknowledges
+        var composed = options.composedName
         var hasher = Hasher()
         composed.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
         composedName = composed
         nameHash = UInt32(truncatingIfNeeded: hasher.finalize())
-    }
-
-    init(_ topic: TopicName, _ options: Command.GroupOptions) {
-        self.init(topic: topic, name: options.name, acknowledges: options.acknowledges)
     }
 
     /// A 64-bit FNV-1a hash of `topic`, `acknowledges` and `name`. The hash is the same on all nodes.

@@ -267,7 +267,7 @@ final class SubscriptionHandler {
         }
         let generation = context.topics[topic].definition.generation
         context.subscriptions[existingTask: id].groupGeneration = generation
-        let key = GroupKey(topic: name, name: options.name, acknowledges: true)
+        let key = GroupKey(name, options)
         if let refusal = groups.writeRecord(of: key, in: topic, sessionIndex, &turn) {
             return subscriptionLifecycle.abandon(id, refusal, &turn)
         }
