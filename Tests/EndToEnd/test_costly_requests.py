@@ -367,6 +367,20 @@ def test_the_name_of_a_group_is_normalized_once_for_all_its_topics(one_loop, wir
     check_that_marks_cost_little(lambda name: cost_of_subscribing(one_loop, wire, ["t"] * 5_000, group=name))
 
 
+@pytest.mark.parametrize("attribute", ["key", "event", "messageId"])
+def test_a_batch_cannot_copy_a_costly_name_to_thousands_of_messages(node, connect_client, topic, attribute):
+    def publish(name, requests):
+        attributes = {"topicName": [topic] * 100, "message": 1, attribute: name}
+        return client.ask("batch", messages=[{"method": "publish", "attributes": attributes}] * requests)
+
+    client = connect_client(node)
+    client.create(topic)
+    publish("x" * 250, 20)
+    publish("\u0301" * 125, 10)
+    with pytest.raises(Refused, match="split the topics among several frames"):
+        publish("\u0301" * 125, 20)
+
+
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
 

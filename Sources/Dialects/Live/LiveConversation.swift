@@ -199,6 +199,8 @@ package final class LiveConversation: TranslatingDialect {
     /// makes two extra copies of the payload. The limit exists because other clients must wait while the broker makes
     /// the copies.
     private static let copyLimit = 4 << 20
+    /// How much each non-ASCII byte of a message's event name, key or id counts towards ``copyLimit``.
+    fileprivate static let nonASCIIByteCost = 16
 
     /// If a request sends its data to several topics, each topic after the first needs a copy. Returns the total size
     /// of these copies in bytes. `commands` has one command per topic.
@@ -209,7 +211,7 @@ package final class LiveConversation: TranslatingDialect {
     private static func checkCopies(_ bytes: Int) throws(Refusal) {
         guard bytes > copyLimit else { return }
         throw .invalidMessage(
-            "the copies for additional topics have \(bytes) bytes; one frame may cause at most \(copyLimit): "
+            "the copies for additional topics count as \(bytes) bytes; one frame may cause at most \(copyLimit): "
                 + "split the topics among several frames")
     }
 }
@@ -218,11 +220,20 @@ extension Command {
     /// The size of the data that the command sends to its topic, in bytes.
     fileprivate var contentSize: Int {
         switch self {
-        case .publish(let publish): publish.payload.count + publish.headers.byteCount + publish.readerBytes
+        case .publish(let publish):
+            publish.payload.count + publish.headers.byteCount + publish.readerBytes
+                + Self.cost(ofName: publish.event) + Self.cost(ofName: publish.key)
+                + Self.cost(ofName: publish.messageID)
         case .request(let ask): ask.payload.count
         case .setPresence(_, let state): state.count
         default: 0
         }
+    }
+
+    /// What a name adds to the size of a copy. The broker normalizes the name for each copy, which is slow unless the
+    /// name is ASCII.
+    private static func cost(ofName name: String?) -> Int {
+        LiveConversation.nonASCIIByteCost * (name?.utf8.count { $0 >= 0x80 } ?? 0)
     }
 
     /// A copy of this command that always gets a reply: in a publish, `ack: none` becomes `ack: accepted`.
