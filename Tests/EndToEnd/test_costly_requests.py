@@ -381,6 +381,18 @@ def test_a_batch_cannot_copy_a_costly_name_to_thousands_of_messages(node, connec
         publish("\u0301" * 125, 20)
 
 
+def test_graphql_aliases_cannot_repeat_a_large_list_of_cursors(node, connect_client, topic):
+    def read(aliases):
+        fields = " ".join(f'a{number}: history(topic: "{topic}", since: $s) {{ more }}' for number in range(aliases))
+        cursors = {f"{'x' * 240}{number}": {} for number in range(3_000)}
+        request = {"query": f"query($s: JSON) {{ {fields} }}", "variables": {"s": cursors}}
+        return node.call("POST", "/graphql", request)[1]
+
+    connect_client(node).create(topic)
+    assert "errors" not in read(2)
+    assert 'named "since" exceed 2 MiB' in read(3)["errors"][0]["message"]
+
+
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
 

@@ -3,6 +3,7 @@
 struct GraphQLArgumentBudget {
     private let variableSizes: [String: Int]
     private(set) var usedBytes = 0
+    private var sinceBytes = 0
 
     init(variables: GraphQLCoercion.Values = [:]) {
         variableSizes = variables.mapValues { $0.size() }
@@ -16,15 +17,23 @@ struct GraphQLArgumentBudget {
                 + "of a variable; send several smaller requests", code: "QUERY_TOO_COMPLEX")
     }
 
-    /// Counts one use of the arguments. Throws if the total exceeds ``GraphQLLimits/argumentBytes``.
+    /// Counts one use of the arguments. Throws if the total exceeds ``GraphQLLimits/argumentBytes`` or
+    /// ``GraphQLLimits/sinceBytes``.
     mutating func charge(_ arguments: [GraphQLDocument.Argument]) throws(GraphQLError) {
         for argument in arguments {
-            usedBytes += argument.value.size(variables: variableSizes)
+            func excess(_ subject: String, _ limit: Int) -> GraphQLError {
+                GraphQLError(
+                    "\(subject) exceed \(limit >> 20) MiB, counting each use of a variable or fragment; "
+                        + "send several smaller requests", at: argument.location, code: "QUERY_TOO_COMPLEX")
+            }
+            let size: Int = argument.value.size(variables: variableSizes)
+            usedBytes += size
+            if argument.name == "since" { sinceBytes += size }
             guard usedBytes <= GraphQLLimits.argumentBytes else {
-                throw GraphQLError(
-                    "the arguments exceed \(GraphQLLimits.argumentBytes >> 20) MiB, counting each use of a variable "
-                        + "or fragment; send several smaller requests", at: argument.location, code: "QUERY_TOO_COMPLEX"
-                )
+                throw excess("the arguments", GraphQLLimits.argumentBytes)
+            }
+            guard sinceBytes <= GraphQLLimits.sinceBytes else {
+                throw excess("the arguments named \"since\"", GraphQLLimits.sinceBytes)
             }
         }
     }
