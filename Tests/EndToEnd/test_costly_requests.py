@@ -393,6 +393,21 @@ def test_graphql_aliases_cannot_repeat_a_large_list_of_cursors(node, connect_cli
     assert 'named "since" exceed 2 MiB' in read(3)["errors"][0]["message"]
 
 
+def test_a_growing_table_does_not_normalize_its_keys_again(one_loop, wire):
+    def cost(name):
+        def write(numbers):
+            rows = [{"topicName": table, "key": f"{number}{name}", "message": 1, "ack": "stored"} for number in numbers]
+            ask_all(wire, "publish", rows)
+
+        table = f"table{ord(name[0])}"
+        ask_all(wire, "create-topic", [{"topicName": table, "kind": "table"}])
+        # A Swift dictionary grows when it is three quarters full, for example at 6,144 entries.
+        write(range(6_140))
+        return cpu_seconds(one_loop, lambda: write(range(6_140, 6_150)))
+
+    check_that_marks_cost_little(cost)
+
+
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
 

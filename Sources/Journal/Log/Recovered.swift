@@ -15,7 +15,7 @@ package struct Recovered: Sendable {
     /// The messages that have an id and are within the duplicate window, ordered by local sequence number.
     package var recent: [RecentMessage] = []
     /// The newest version of every row, by table and key.
-    package var rows: [TopicGeneration: [String: RowHead]] = [:]
+    package var rows: [TopicGeneration: [ComposedKey: RowHead]] = [:]
     /// Parts of the log that were damaged after they had been synced. Their records cannot be read.
     package var holes: [LogHole] = []
     /// The part that recovery removed from the end of the log, because a write did not finish. Recovery looks at the

@@ -4,13 +4,13 @@ import Model
 ///
 /// Deleted rows are remembered too. Otherwise an older version that arrives late would bring the row back.
 struct RowHeads: Sendable {
-    private var tables: [TopicGeneration: [String: RowHead]]
+    private var tables: [TopicGeneration: [ComposedKey: RowHead]]
     /// The readers who may have lost a private row to another user. The entries count toward `limit`. They last until
     /// the table is deleted or the node restarts.
-    private var displaced: [TopicGeneration: [String: DisplacedReaders]] = [:]
+    private var displaced: [TopicGeneration: [ComposedKey: DisplacedReaders]] = [:]
     /// How much less each row weighs than its largest version. This still counts toward `limit`, because a peer may
     /// hold that version and lag behind the node that has replaced it. A restart clears the entries.
-    private var shrinkage: [TopicGeneration: [String: Int]] = [:]
+    private var shrinkage: [TopicGeneration: [ComposedKey: Int]] = [:]
     /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
     private(set) var count: Int
     /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
@@ -22,7 +22,7 @@ struct RowHeads: Sendable {
     /// Whether new rows are refused. See ``MemoryPressure``.
     var isShortOfMemory = false
 
-    init(_ tables: [TopicGeneration: [String: RowHead]], limit: Int) {
+    init(_ tables: [TopicGeneration: [ComposedKey: RowHead]], limit: Int) {
         self.limit = limit
         self.tables = tables
         count = tables.values.reduce(0) { $0 + Self.weight(of: $1) }
@@ -44,7 +44,7 @@ struct RowHeads: Sendable {
     mutating func version(
         of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
     ) -> Result<Change, SequencerRefusal> {
-        guard let key = draft.key, let wish = draft.row else { return .failure(.notAStream) }
+        guard let key = draft.key.map(ComposedKey.init), let wish = draft.row else { return .failure(.notAStream) }
         let known = tables[table]?[key]
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
@@ -109,7 +109,7 @@ struct RowHeads: Sendable {
         guard case .changed(let wanted)? = draft.row?.readers, let key = draft.key, !draft.endsRow else { return false }
         let table = TopicGeneration(name: draft.topic, generation: original.partition.generation)
         // Revision 0 marks the stored copy of a retry, which may have fewer readers than the client asked for.
-        guard let head = tables[table]?[key], head.rank.revision > 0 else { return false }
+        guard let head = tables[table]?[ComposedKey(key)], head.rank.revision > 0 else { return false }
         let stamp = Stamp(time: original.time, origin: original.partition.origin)
         return head.rank.stamp == stamp && head.readers != wanted
     }
@@ -117,12 +117,12 @@ struct RowHeads: Sendable {
     private var noRoom: SequencerRefusal { isShortOfMemory ? .shortOfMemory : .rowLimit(limit) }
 
     private func hasRoom(
-        for version: RowVersion, key: String, after known: RowHead?, in table: TopicGeneration, _ draft: Draft
+        for version: RowVersion, key: ComposedKey, after known: RowHead?, in table: TopicGeneration, _ draft: Draft
     ) -> Bool {
         // Exempt `$consumers`, the table of durable consumers, which has its own limit. Otherwise one user could use up
         // the row limit with other tables and prevent all consumers from storing their sessions.
         if draft.topic == .consumers { return true }
-        let weight = RowSize.weight(key: key, readers: version.readers, former: version.former)
+        let weight = RowSize.weight(key: key.text, readers: version.readers, former: version.former)
         let unused = shrinkage[table]?[key] ?? 0
         let growth = weight - Self.weight(of: known, key: key) - unused
         let excess = count + growth - limit
@@ -135,12 +135,12 @@ struct RowHeads: Sendable {
         return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)
     }
 
-    private static func weight(of head: RowHead?, key: String) -> Int {
+    private static func weight(of head: RowHead?, key: ComposedKey) -> Int {
         guard let head else { return 0 }
-        return RowSize.weight(key: key, readers: head.readers, former: head.former)
+        return RowSize.weight(key: key.text, readers: head.readers, former: head.former)
     }
 
-    private static func weight(of rows: [String: RowHead]) -> Int {
+    private static func weight(of rows: [ComposedKey: RowHead]) -> Int {
         rows.reduce(0) { $0 + weight(of: $1.value, key: $1.key) }
     }
 
@@ -160,7 +160,7 @@ struct RowHeads: Sendable {
     mutating func merge(
         _ head: RowHead, key: String, from message: Message, isChecked: Bool, in table: TopicGeneration
     ) -> (isNewest: Bool, replaced: FormerReaders) {
-        let publisher = message.publisher
+        let (key, publisher) = (ComposedKey(key), message.publisher)
         var head = head
         head.writerHash = RowHead.writerHash(of: publisher)
         let known = tables[table]?[key]
@@ -180,7 +180,7 @@ struct RowHeads: Sendable {
 
     /// Remembers the readers of the version that loses, if the other version takes the row away from them.
     private mutating func noteDisplacedReaders(
-        between known: RowHead, and head: RowHead, key: String, from message: Message, in table: TopicGeneration
+        between known: RowHead, and head: RowHead, key: ComposedKey, from message: Message, in table: TopicGeneration
     ) {
         guard known.rank != head.rank else { return }
         let isNewest = known.rank < head.rank
@@ -190,11 +190,11 @@ struct RowHeads: Sendable {
         var after = before ?? DisplacedReaders()
         after.add(loser, replacedBy: winner, hasRoom: count < limit && !isShortOfMemory)
         displaced[table, default: [:]][key] = after
-        changeCount(by: after.weight(key: key) - (before?.weight(key: key) ?? 0), for: message.publisher)
+        changeCount(by: after.weight(key: key.text) - (before?.weight(key: key.text) ?? 0), for: message.publisher)
     }
 
     mutating func forget(_ table: TopicGeneration) {
-        for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { count -= readers.weight(key: key) }
+        for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { count -= readers.weight(key: key.text) }
         for (_, weight) in shrinkage.removeValue(forKey: table) ?? [:] { count -= weight }
         count -= Self.weight(of: tables.removeValue(forKey: table) ?? [:])
         if count <= limit { reserveUse = [:] }

@@ -17,7 +17,7 @@ package struct SequencerStart: Sendable {
     /// The messages that have an id and are within the duplicate window, oldest first.
     package var recent: [RecentMessage]
     /// The newest version of every row, by table and key.
-    package var rows: [TopicGeneration: [String: RowHead]] = [:]
+    package var rows: [TopicGeneration: [ComposedKey: RowHead]] = [:]
 
     /// Creates the initial state from a recovered log.
     package init(origin: Origin, recovered: Recovered) {

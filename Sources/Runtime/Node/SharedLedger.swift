@@ -90,7 +90,7 @@ package final class SharedLedger: Sendable {
     ) {
         origin = sequencer.origin
         restart = sequencer.sequence
-        let restricted: [TopicGeneration: [String: RowHead]] = recovered.rows.filter { table in
+        let restricted: [TopicGeneration: [ComposedKey: RowHead]] = recovered.rows.filter { table in
             table.value.values.contains { $0.readers != nil }
         }
         restrictedAtStart = Set(restricted.keys)

@@ -196,7 +196,8 @@ struct TableTests {
         var (again, recovered) = try Log.open(storage, settings: .small)
         #expect(payloads(try again.follow()) == expected)
         let rows = recovered.rows[TopicGeneration(name: .news, generation: 1)] ?? [:]
-        #expect(rows.count == 7 && rows["0"]?.rank.revision == 58 && rows["6"]?.rank.revision == 57)
+        #expect(rows.count == 7)
+        #expect(rows[ComposedKey("0")]?.rank.revision == 58 && rows[ComposedKey("6")]?.rank.revision == 57)
         #expect(try again.follow(cursor: Cursor()).gaps.isEmpty)
     }
 }

@@ -408,7 +408,7 @@ struct RowTests {
         let record = try #require(batch.last?.record)
         let head = try #require(RowHead(record))
         var start = SequencerStart(origin: own)
-        start.rows = [TopicGeneration(name: table, generation: 1): ["a": head]]
+        start.rows = [TopicGeneration(name: table, generation: 1): [ComposedKey("a"): head]]
         #expect(Sequencer(start: start).rowCount == 51)
         // Caches and queues limit their memory with this number.
         #expect(record.payloadCount == 6_401)

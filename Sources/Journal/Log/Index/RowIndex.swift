@@ -16,7 +16,7 @@ struct RowIndex: Sendable {
         var location: Location
     }
 
-    private var rows: [String: Row] = [:]
+    private var rows: [ComposedKey: Row] = [:]
     /// The row versions that have been replaced but are still in the log, keyed by their local sequence numbers. In
     /// each entry, `by` is the local sequence number of the replacement.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
@@ -31,10 +31,12 @@ struct RowIndex: Sendable {
     var isEmpty: Bool { rows.isEmpty }
 
     /// The newest version of every row, including deleted rows.
-    var heads: [String: RowHead] { rows.mapValues(\.head) }
+    var heads: [ComposedKey: RowHead] { rows.mapValues(\.head) }
 
     /// The location of a row's newest version; nil if the row does not exist.
-    func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
+    func location(of key: String) -> Location? {
+        rows[ComposedKey(key)].flatMap { $0.head.isDeleted ? nil : $0.location }
+    }
 
     /// Whether the row at this local sequence number has a list of readers that excludes `viewer`. The index keeps that
     /// list only for a row's newest version, so the result is false for all other messages.
@@ -46,6 +48,7 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
     /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
+        let key = ComposedKey(key)
         // A row with a list of readers marks the table as restricted. The exception is a duplicate from a retried write
         // (revision 0) when the row already has a newer version, because nobody will ever read that duplicate.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
@@ -105,7 +108,7 @@ extension RowIndex {
     func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(rows.count))
         for (key, row) in rows {
-            writer.string(key)
+            writer.string(key.text)
             let head = row.head
             RowVersion(revision: head.rank.revision, readers: head.readers, former: head.former).encode(into: &writer)
             writer.u64(head.rank.stamp.time.rawValue)
@@ -125,7 +128,7 @@ extension RowIndex {
     /// - Parameter partitions: the number of partitions.
     init(from reader: inout ByteReader, partitions: Int) throws(FormatError) {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            let key = try reader.string()
+            let key = ComposedKey(try reader.string())
             let version = try RowVersion.decode(from: &reader)
             let stamp = Stamp(time: HybridTime(rawValue: try reader.u64()), origin: try reader.origin())
             let head = RowHead(
