@@ -9,6 +9,8 @@ struct RowDeletionQueue {
         var draft: Draft
         let entry: PublishBatch.Entry
         var state: State
+        /// Stands for the row's key, which would be normalized for each comparison.
+        let row: NameHash
     }
 
     private enum State: Equatable {
@@ -36,7 +38,8 @@ struct RowDeletionQueue {
     var entries: [PublishBatch.Entry] { items.map(\.entry) }
 
     mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
-        items.append(Item(draft: draft, entry: entry, state: draft.endsRow ? .unread : .ready))
+        let row = NameHash(of: draft.key ?? "")
+        items.append(Item(draft: draft, entry: entry, state: draft.endsRow ? .unread : .ready, row: row))
         byteCount += draft.memorySize
     }
 
@@ -47,7 +50,7 @@ struct RowDeletionQueue {
     /// Later deletions could use up that limit while they wait for an earlier one, which could then never read its row.
     var nextReadable: (index: Int, key: String)? {
         guard let index = items.prefix(Self.readLimit).firstIndex(where: { $0.state == .unread }),
-            let key = items[index].draft.key, !items[..<index].contains(where: { $0.draft.key == key })
+            let key = items[index].draft.key, !items[..<index].contains(where: { $0.row == items[index].row })
         else { return nil }
         return (index, key)
     }
