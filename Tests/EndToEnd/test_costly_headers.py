@@ -119,7 +119,9 @@ def test_a_loop_answers_pings_during_one_small_notice_for_many_subscriptions(nod
 def test_a_loop_answers_pings_while_it_encodes_one_small_row_for_each_connection(node, connect_client):
     def write():
         # NewLoom compares this id with the topic's name, which is slow because of the combining marks.
-        writer.publish(topic, {"chat_id": marks[::-1] * 15}, key="public")
+        row = {"topicName": topic, "key": "public", "message": {"chat_id": marks[::-1] * 15}}
+        # With escapes, the row would be a large message, which is encoded only once.
+        writer.send(json.dumps({"method": "publish", "attributes": row}, ensure_ascii=False))
         for stream in streams:
             assert json.loads(next_text(stream))["type"] == "event"
 
