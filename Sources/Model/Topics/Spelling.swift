@@ -87,7 +87,10 @@ struct Spelling: Hashable, Sendable {
     @inline(never)
     private func hasComposedBytes(of other: Spelling) -> Bool {
         withComposedBytes { own in
-            other.withComposedBytes { ByteReader.areEqual(UnsafeRawBufferPointer(own), UnsafeRawBufferPointer($0)) }
+            other.withComposedBytes { theirs in
+                own.count == theirs.count
+                    && ByteReader.areEqual(UnsafeRawBufferPointer(own), UnsafeRawBufferPointer(theirs))
+            }
         }
     }
 
