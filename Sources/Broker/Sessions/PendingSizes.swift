@@ -11,7 +11,8 @@ extension TopicFilter {
     /// The estimated memory of the filter. A wildcard filter needs about 32 extra bytes for each level.
     var pendingBytes: Int {
         let levels = exact == nil ? text.utf8.count(where: { $0 == UInt8(ascii: "/") }) + 1 : 0
-        return 64 + text.utf8.count + levels * 32
+        // `memorySize` includes 8 bytes for each level.
+        return 64 + memorySize + levels * 24
     }
 }
 
