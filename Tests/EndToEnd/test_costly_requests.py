@@ -408,6 +408,24 @@ def test_a_growing_table_does_not_normalize_its_keys_again(one_loop, wire):
     check_that_marks_cost_little(cost)
 
 
+def test_an_overlong_group_name_is_refused_without_being_normalized(one_loop, wire):
+    def cost(name):
+        request = {"id": 1, "method": "subscribe", "attributes": {"topicName": "t", "group": name[:15] * 30_000}}
+        frame = masked(0x81, json.dumps(request, ensure_ascii=False).encode())
+
+        def exchange():
+            for _ in range(10):
+                wire.socket.sendall(frame)
+                while not (refusals := [text for text in wire.receive() if '"error"' in text]):
+                    pass
+                assert "1 to 255 bytes" in refusals[0]
+
+        return cpu_seconds(one_loop, exchange)
+
+    ask_all(wire, "create-topic", [{"topicName": "t"}])
+    check_that_marks_cost_little(cost, "\u0344" * 14 + "a")
+
+
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
 

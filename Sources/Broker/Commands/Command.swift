@@ -109,7 +109,8 @@ package enum Command: Sendable {
 
         package init(name: String, acknowledges: Bool = false, timeout: Duration = .seconds(30)) {
             self.name = name
-            composedName = name.composed
+            // The broker refuses a longer name, and normalizing it could take half a second.
+            composedName = name.utf8.count <= ShardSettings().textBytes ? name.composed : name
             self.acknowledges = acknowledges
             self.timeout = timeout
         }
