@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 import pytest
 
-from cluster import eventually
+from cluster import Cluster, eventually
 from live import LIMIT, Refused, connect, live
 from tokens import token
 
@@ -310,3 +310,19 @@ def test_sql_returns_the_current_rows_of_a_table(node, connect_client, topic):
     )  # fmt: skip
     assert status == 200, answer
     assert answer["data"]["rows"] == [["blue", 1, 3, "update"], ["red", 1, 5, "update"]]
+
+
+def test_all_spellings_of_a_key_are_one_row_also_after_a_restart():
+    spellings = ["\u1ec7", "e\u0323\u0302", "e\u0302\u0323"]
+    with Cluster(1) as cluster:
+        for number, key in enumerate(spellings):
+            with live(cluster[0]) as client:
+                if number == 0:
+                    client.create("t", kind="table")
+                client.publish("t", {"n": number}, key=key, ack="stored")
+            cluster[0].stop()
+            cluster[0].start()
+            with live(cluster[0]) as client:
+                assert len(client.ask("list-rows", topicName="t")["messages"]) == 1
+                for other in spellings:
+                    assert client.ask("get-row", topicName="t", key=other)["data"]["attributes"] == {"n": number}
