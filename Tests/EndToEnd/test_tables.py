@@ -7,7 +7,7 @@ import pytest
 
 from cluster import Cluster, eventually
 from live import LIMIT, Refused, connect, live
-from tokens import token
+from tokens import auth_flags, token
 
 
 def rows_of(node, table, token=None):
@@ -326,3 +326,22 @@ def test_all_spellings_of_a_key_are_one_row_also_after_a_restart():
                 assert len(client.ask("list-rows", topicName="t")["messages"]) == 1
                 for other in spellings:
                     assert client.ask("get-row", topicName="t", key=other)["data"]["attributes"] == {"n": number}
+
+
+def test_a_key_that_changes_when_it_is_normalized_twice_keeps_its_private_row_after_a_restart(tmp_path):
+    # Swift normalizes Eve's key to a text that is not normalized yet. Normalizing that text gives Ann's key.
+    keys = {"eve": "\u0f67\u0f83\u0f75", "ann": "\u0f67\u0f71\u0f74\u0f83"}
+    with Cluster(1, *auth_flags(tmp_path), token=token("root", ["admin"])) as cluster:
+        with live(cluster[0], cluster[0].token) as admin:
+            admin.create("t", kind="table")
+            for user, key in keys.items():
+                admin.publish("t", {"n": 1}, key=key, readers={"users": [user]}, ack="stored")
+        for _ in range(2):
+            cluster[0].stop()
+            cluster[0].start()
+        with live(cluster[0], cluster[0].token) as admin:
+            for key in keys.values():
+                admin.publish("t", {"n": 2}, key=key, ack="stored")
+        for user, key in keys.items():
+            with live(cluster[0], token(user, ["user"])) as client:
+                assert [row["key"] for row in client.ask("list-rows", topicName="t")["messages"]] == [key]

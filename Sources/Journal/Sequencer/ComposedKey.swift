@@ -10,6 +10,12 @@ package struct ComposedKey: Hashable, Sendable {
 
     package init(_ key: String) { text = key.composed }
 
+    /// Whether `ComposedKey(text)` is this key. If not, ``text`` must never be used as a spelling of the key.
+    ///
+    /// Swift splits the Tibetan vowels U+0F73, U+0F75 and U+0F81 into two marks, but does not sort these with the marks
+    /// before them. Normalizing the result again does, and can turn it into the key of another row.
+    var isStable: Bool { text.isComposed }
+
     package static func == (left: Self, right: Self) -> Bool { left.text.hasSameBytes(as: right.text) }
 
     package func hash(into hasher: inout Hasher) {

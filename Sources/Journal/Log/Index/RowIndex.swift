@@ -17,6 +17,8 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [ComposedKey: Row] = [:]
+    /// A client's spelling of each key that is not ``ComposedKey/isStable``. A checkpoint must store this spelling.
+    private var spellings: [ComposedKey: String] = [:]
     /// The row versions that have been replaced but are still in the log, keyed by their local sequence numbers. In
     /// each entry, `by` is the local sequence number of the replacement.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
@@ -48,7 +50,7 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
     /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        let key = ComposedKey(key)
+        let key = register(key)
         // A row with a list of readers marks the table as restricted. The exception is a duplicate from a retried write
         // (revision 0) when the row already has a newer version, because nobody will ever read that duplicate.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
@@ -66,6 +68,13 @@ struct RowIndex: Sendable {
         rows[key] = known
         superseded[location.sequence] = (location.partition, max(known.location.sequence, location.sequence))
         return location
+    }
+
+    /// Returns the key under which a row is stored, and keeps its spelling if a checkpoint needs it.
+    private mutating func register(_ spelling: String) -> ComposedKey {
+        let key = ComposedKey(spelling)
+        if !key.text.hasSameBytes(as: spelling), !key.isStable { spellings[key] = spelling }
+        return key
     }
 
     /// Removes outdated row versions, and returns their locations. A version is removed only after its replacement is
@@ -95,7 +104,7 @@ struct RowIndex: Sendable {
             if let number = numbers[row.location.partition] {
                 rows[key]?.location.partition = number
             } else {
-                rows[key] = nil
+                (rows[key], spellings[key]) = (nil, nil)
                 readersBySequence[row.location.sequence] = nil
             }
         }
@@ -108,7 +117,7 @@ extension RowIndex {
     func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(rows.count))
         for (key, row) in rows {
-            writer.string(key.text)
+            writer.string(spellings[key] ?? key.text)
             let head = row.head
             RowVersion(revision: head.rank.revision, readers: head.readers, former: head.former).encode(into: &writer)
             writer.u64(head.rank.stamp.time.rawValue)
@@ -128,7 +137,7 @@ extension RowIndex {
     /// - Parameter partitions: the number of partitions.
     init(from reader: inout ByteReader, partitions: Int) throws(FormatError) {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            let key = ComposedKey(try reader.string())
+            let key = register(try reader.string())
             let version = try RowVersion.decode(from: &reader)
             let stamp = Stamp(time: HybridTime(rawValue: try reader.u64()), origin: try reader.origin())
             let head = RowHead(
