@@ -426,6 +426,17 @@ def test_an_overlong_group_name_is_refused_without_being_normalized(one_loop, wi
     check_that_marks_cost_little(cost, "\u0344" * 14 + "a")
 
 
+def test_a_sqlatte_event_type_that_changes_when_it_is_normalized_twice_still_matches(one_loop, wire):
+    name = "\u0f67\u0f83\u0f75"
+    ask_all(wire, "create-topic", [{"topicName": "t"}])
+    with contextlib.closing(Wire(one_loop, "/ws")) as subscriber:
+        cost_of_replies(one_loop, subscriber, [{"type": "subscribe", "data": {"events": [name, "last"]}}])
+        ask_all(wire, "publish", [{"topicName": "t", "message": 1, "event": event} for event in (name, "last")])
+        while not (events := subscriber.receive()):
+            pass
+        assert json.loads(events[0])["type"] == name
+
+
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
 
