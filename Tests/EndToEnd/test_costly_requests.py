@@ -437,6 +437,27 @@ def test_a_sqlatte_event_type_that_changes_when_it_is_normalized_twice_still_mat
         assert json.loads(events[0])["type"] == name
 
 
+def test_a_batch_cannot_look_up_a_costly_key_thousands_of_times(node, connect_client, topic):
+    request = {"method": "get-row", "attributes": {"topicName": [topic] * 100, "key": "\u0301" * 125}}
+    with pytest.raises(Refused, match="split the topics among several frames"):
+        connect_client(node).ask("batch", messages=[request] * 20)
+
+
+def test_the_field_names_of_a_row_are_not_normalized(one_loop, wire):
+    def cost(name):
+        row = {"topicName": ["t"] * 100, "message": {"id": "k", "attributes": 1, name: 1}}
+
+        def write():
+            for _ in range(80):
+                wire.say("publish", id="1", **row)
+                await_responses(wire, 100)
+
+        return cpu_seconds(one_loop, write)
+
+    ask_all(wire, "create-topic", [{"topicName": "t", "kind": "table"}])
+    check_that_marks_cost_little(cost)
+
+
 def test_the_keys_of_a_newloom_event_are_not_normalized(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "streams/1"}])
 

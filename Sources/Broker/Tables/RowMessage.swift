@@ -42,9 +42,7 @@ struct RowMessage {
         // does not apply to a row from a database, whose columns may happen to have these names.
         let isWrapped =
             !publish.isFromDatabase && isObject && id != nil && view["attributes"] != nil
-            && view.members().allSatisfy {
-                $0.key == "type" || $0.key == "id" || $0.key == "attributes"
-            }
+            && view.members().allSatisfy { Self.isWrapperKey($0.key) }
         guard let key = publish.key ?? id else {
             throw .invalidMessage(
                 "topic \"\(publish.topic)\" is a table: set \"key\", or an \"id\" in the message that is a string or a "
@@ -59,4 +57,9 @@ struct RowMessage {
     }
 
     private static func identifier(_ view: JSONView) -> String? { view.string ?? view.integer.map(String.init) }
+
+    /// Compares bytes, because `==` is slow for a key that is full of combining marks.
+    private static func isWrapperKey(_ key: String) -> Bool {
+        key.hasSameBytes(as: "type") || key.hasSameBytes(as: "id") || key.hasSameBytes(as: "attributes")
+    }
 }

@@ -224,6 +224,7 @@ extension Command {
             publish.payload.count + publish.headers.byteCount + publish.readerBytes
                 + Self.cost(ofName: publish.event) + Self.cost(ofName: publish.key)
                 + Self.cost(ofName: publish.messageID)
+        case .row(_, let key): Self.cost(ofName: key)
         case .request(let ask): ask.payload.count
         case .setPresence(_, let state): state.count
         default: 0
