@@ -84,7 +84,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
 }
 
 extension Sequence where Element == GroupKey {
-    /// Like `sorted()`, but normalizes each topic name at most once.
+    /// Sorts the keys in the same order as `sorted()`.
     func sortedByTopic() -> [GroupKey] { sorted(byTopic: { $0.topic }, then: { $0.precedesInTopic($1) }) }
 }
 

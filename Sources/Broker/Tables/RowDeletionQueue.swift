@@ -9,7 +9,7 @@ struct RowDeletionQueue {
         var draft: Draft
         let entry: PublishBatch.Entry
         var state: State
-        /// Stands for the row's key, which would be normalized for each comparison.
+        /// The hash of the row's key. Comparing the keys themselves would normalize them each time.
         let row: NameHash
     }
 

@@ -41,8 +41,8 @@ package struct InterestUpdates {
             let names: [TopicName] = added.compactMap(\.exact)
             if names.count == added.count {
                 filters = nil
-                // Use the spelling of the topic itself. If this node has not published to the topic, it has no offset
-                // to report.
+                // Replace another spelling with that of the topic, which is cheaper to compare. If there is none, this
+                // node has not published to the topic, and has no offset to report.
                 let composed: [TopicName] = names.compactMap { $0.isComposed ? $0 : topics.spelling(of: $0) }
                 found = composed.sorted(byTopic: { $0 }).filter { !interest.wants($0) }
             } else {

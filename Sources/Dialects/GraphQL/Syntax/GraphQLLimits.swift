@@ -22,8 +22,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let nameBytes = 255
     /// The maximum size of a request's arguments. Variables and fragments count each time they are used.
     static let argumentBytes = 4 << 20
-    /// How much of ``argumentBytes`` the arguments named `since` may use. They can hold thousands of topic names, which
-    /// are slow to parse.
+    /// The maximum total size of a request's `since` arguments. They can hold thousands of topic names, which are slow
+    /// to parse.
     static let sinceBytes = 2 << 20
     /// How many times larger than a request its arguments may be.
     static let argumentGrowth = 128
