@@ -118,7 +118,7 @@ def test_a_consumer_gets_every_delete_event_in_a_shortage(monkeypatch):
         node, value = cluster[0], {"text": "x" * 200_000}
         client = stack.enter_context(live(node, compression=None))
         client.create("orders", kind="table")
-        # These rows exceed the consumer's window plus the log's cache, which both keep the values of deleted rows.
+        # These rows exceed the consumer's window, which keeps the values of deleted rows.
         keys = [f"row{number}" for number in range(80)]
         for key in keys:
             client.publish("orders", value, key=key, ack="stored")

@@ -345,3 +345,18 @@ def test_a_key_that_changes_when_it_is_normalized_twice_keeps_its_private_row_af
         for user, key in keys.items():
             with live(cluster[0], token(user, ["user"])) as client:
                 assert [row["key"] for row in client.ask("list-rows", topicName="t")["messages"]] == [key]
+
+
+def test_only_live_subscribers_get_the_last_value_of_a_deleted_row(three, connect_client, topic):
+    writer, watcher = connect_client(three[0]), connect_client(three[0])
+    writer.create(topic, kind="table")
+    writer.replicate(topic, {"salary": 1}, key="a")
+    watcher.subscribe(topic, snapshot=False)
+    writer.replicate(topic, None, key="a")
+    assert changes(watcher, 1) == [("delete", "a", {"salary": 1})]
+    three.await_equal_vectors()
+    # These readers stand for users who were given access after the deletion.
+    for node in three.nodes:
+        reader = connect_client(node)
+        deletions = [each["data"]["attributes"] for each in reader.history(topic) if each["event"] == "delete"]
+        assert deletions == [{}]

@@ -31,6 +31,7 @@ package struct CatchUpBuffer {
     /// Adds a message if there is a reader. Drops the oldest messages when the buffer exceeds the configured limits.
     package mutating func append(_ item: Sequenced, within settings: ShardSettings) {
         guard hasReaders else { return }
+        let item = item.withoutFormerRow
         messages.append(item)
         bytes += item.record.payloadCount
         while messages.count > settings.reads.recentMessages || bytes > settings.reads.recentBytes,

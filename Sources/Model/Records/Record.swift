@@ -58,6 +58,14 @@ package final class Record: Sendable {
         Record(origin: origin, slot: slot, position: position, time: time, seen: seen, body: body)
     }
 
+    /// The record without the last value of a deleted row (``Message/formerPayload``).
+    ///
+    /// Use this for records that are kept for later readers. They may not have had access while the row existed.
+    package var withoutFormerRow: Record {
+        guard let message, message.formerPayload != nil else { return self }
+        return with(.message(message.withFormer(nil)))
+    }
+
     /// Whether the record is a message of a memory topic. Such records have no position and are not written to disk.
     package var isOfMemory: Bool { position == 0 && message != nil }
 
@@ -201,7 +209,7 @@ package final class Message: Sendable, Equatable {
     package static let null = Array("null".utf8)
 
     /// Returns a copy of this message whose ``formerPayload`` (the value of a row before its deletion) is `payload`.
-    package func withFormer(_ payload: [UInt8]) -> Message {
+    package func withFormer(_ payload: [UInt8]?) -> Message {
         Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key, publisher: publisher,
             source: source, messageID: messageID, expiry: expiry, payload: self.payload, row: row,

@@ -5,7 +5,7 @@
 package struct Sequenced: Sendable {
     /// The local sequence number. This node numbers all records from 1, both its own and those of its peers.
     package let sequence: UInt64
-    package let record: Record
+    package private(set) var record: Record
     private var effect: Effect?
     /// True if the message must not be delivered. Such a message is a duplicate, has expired, belongs to a deleted
     /// topic, or is an old version of a row.
@@ -68,6 +68,13 @@ package struct Sequenced: Sendable {
     /// The message's number within its topic, counted in order of arrival at this node (see ``Bookmark``). It is set
     /// only if a client has asked for message numbers.
     package var number: UInt64? { effect?.number }
+
+    /// A copy with ``Record/withoutFormerRow``.
+    package var withoutFormerRow: Sequenced {
+        var copy = self
+        copy.record = record.withoutFormerRow
+        return copy
+    }
 
     /// A copy with a ``number``.
     package func numbered(_ number: UInt64?) -> Sequenced {

@@ -103,7 +103,7 @@ struct TableTests {
         #expect(try reopened.follow().gaps.isEmpty)
     }
 
-    @Test("counts the last values of deleted rows as cache memory")
+    @Test("keeps the last values of deleted rows out of its cache")
     mutating func former() throws {
         var settings = LogSettings()
         settings.cacheBytes = 100_000
@@ -113,9 +113,9 @@ struct TableTests {
             let message = try #require(end.record.message).withFormer([UInt8](repeating: 0x31, count: 1_000))
             try log.store([Sequenced(sequence: end.sequence, record: end.record.with(.message(message)))])
         }
-        let before = storage.reads
-        #expect(try log.follow().messages.count == 103)
-        #expect(storage.reads > before, "the first are read from the disk")
+        let messages: [Sequenced] = try log.follow().messages
+        #expect(messages.count == 103)
+        #expect(messages.allSatisfy { $0.record.message?.formerPayload == nil })
     }
 
     @Test("ends a page of history at the same place, whatever the size of a hidden row", arguments: [1, 9, 500])

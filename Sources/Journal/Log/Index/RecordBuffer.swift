@@ -34,6 +34,7 @@ struct RecordBuffer: Sendable {
     static func cost(of record: Record) -> Int { overhead + record.payloadCount }
 
     mutating func append(_ record: Record, sequence: UInt64) {
+        let record = record.withoutFormerRow
         bytes += Self.cost(of: record)
         storage.append(Element(sequence: sequence, record: record))
     }
