@@ -85,6 +85,14 @@ def test_messages_that_inflate_over_several_turns_keep_their_order(node, topic):
             assert [reader.event()["data"] for _ in frames] == list(range(50))
 
 
+def test_a_group_can_be_joined_under_a_longer_spelling_of_its_topic(node, connect_client):
+    client = connect_client(node)
+    client.create("K" * 84)
+    client.ask("subscribe", topicName="\N{KELVIN SIGN}" * 84, group="workers", ack=True)
+    client.publish("K" * 84, 1)
+    assert client.event()["data"] == 1
+
+
 def test_all_spellings_of_a_name_are_one_topic(node):
     with live(node) as client:
         for name in ("\u212aitchen/1", "\uac00\u11a8", "w\u1dcd\u0897"):

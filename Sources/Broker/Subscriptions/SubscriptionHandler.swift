@@ -267,7 +267,8 @@ final class SubscriptionHandler {
         }
         let generation = context.topics[topic].definition.generation
         context.subscriptions[existingTask: id].groupGeneration = generation
-        let key = GroupKey(name, options)
+        // The client's spelling of the name may be too long for a record.
+        let key = GroupKey(context.topics[topic].name, options)
         if let refusal = groups.writeRecord(of: key, in: topic, sessionIndex, &turn) {
             return subscriptionLifecycle.abandon(id, refusal, &turn)
         }
