@@ -34,9 +34,9 @@ package struct AuthenticationGate: Sendable {
     /// Checks whether an unauthenticated client may send this message. If not, returns a request that only makes the
     /// broker reply with `authenticationRequired`. The caller submits that request instead of the message.
     ///
-    /// Returns nil if the message is allowed. Also returns nil unless the message is a valid JSON object with exactly
-    /// one type, which is a string. Each protocol handler refuses such a message in its own format. The gate refuses
-    /// all other malformed messages itself, because a handler may accept them.
+    /// Returns nil if the message's type is allowed. Also returns nil if the type cannot be read: the JSON is invalid,
+    /// or the type is missing, repeated or not a string. The protocol handler then refuses the message in its own
+    /// format. The result must not depend on any other field, because a handler may ignore that field.
     func refusal(of text: [UInt8]) -> Request? {
         guard !allowed.isEmpty, let message = try? JSONView(parsing: text),
             let type = try? message.fields([key])[0]?.string, !allowed.contains(type)

@@ -1,6 +1,6 @@
 import Model
 
-/// The key of a row in Unicode Normalization Form C. All spellings of a key are equal.
+/// The key of a row in Unicode Normalization Form C. Two keys are equal if their spellings are equal as strings.
 ///
 /// A dictionary hashes all its keys again when it grows, and Swift normalizes a `String` for each hash. With keys
 /// full of combining marks, that would take most of a minute for a million rows. This type is normalized once, and

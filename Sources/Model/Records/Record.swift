@@ -60,7 +60,7 @@ package final class Record: Sendable {
 
     /// The record without the last value of a deleted row (``Message/formerPayload``).
     ///
-    /// Use this for records that are kept for later readers. They may not have had access while the row existed.
+    /// Use this for records that are kept for later readers, who may have been given access only after the deletion.
     package var withoutFormerRow: Record {
         guard let message, message.formerPayload != nil else { return self }
         return with(.message(message.withFormer(nil)))
