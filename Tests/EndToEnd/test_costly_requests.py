@@ -426,7 +426,7 @@ def test_an_overlong_group_name_is_refused_without_being_normalized(one_loop, wi
     check_that_marks_cost_little(cost, "\u0344" * 14 + "a")
 
 
-def test_a_sqlatte_event_type_that_changes_when_it_is_normalized_twice_still_matches(one_loop, wire):
+def test_a_sqlatte_event_type_with_a_tibetan_vowel_matches_its_events(one_loop, wire):
     name = "\u0f67\u0f83\u0f75"
     ask_all(wire, "create-topic", [{"topicName": "t"}])
     with contextlib.closing(Wire(one_loop, "/ws")) as subscriber:

@@ -1,6 +1,7 @@
 """Tests tables on three nodes: all nodes have the same rows, wherever they are written and whichever node was down."""
 
 import json
+import unicodedata
 from urllib.parse import quote
 
 import pytest
@@ -328,23 +329,22 @@ def test_all_spellings_of_a_key_are_one_row_also_after_a_restart():
                     assert client.ask("get-row", topicName="t", key=other)["data"]["attributes"] == {"n": number}
 
 
-def test_a_key_that_changes_when_it_is_normalized_twice_keeps_its_private_row_after_a_restart(tmp_path):
-    # Swift normalizes Eve's key to a text that is not normalized yet. Normalizing that text gives Ann's key.
-    keys = {"eve": "\u0f67\u0f83\u0f75", "ann": "\u0f67\u0f71\u0f74\u0f83"}
+@pytest.mark.parametrize("vowel", "\u0f73\u0f75\u0f81")
+def test_a_private_row_stays_private_when_its_key_is_spelled_with_a_tibetan_vowel(tmp_path, vowel):
+    # Swift alone does not bring these vowels into the normal form.
+    spelling = "\u0f67\u0f83" + vowel
     with Cluster(1, *auth_flags(tmp_path), token=token("root", ["admin"])) as cluster:
         with live(cluster[0], cluster[0].token) as admin:
             admin.create("t", kind="table")
-            for user, key in keys.items():
-                admin.publish("t", {"n": 1}, key=key, readers={"users": [user]}, ack="stored")
-        for _ in range(2):
+            admin.publish("t", {"n": 0}, key=unicodedata.normalize("NFC", spelling), readers={"users": ["ann"]})
+        for number in range(1, 4):
+            with live(cluster[0], cluster[0].token) as admin:
+                admin.publish("t", {"n": number}, key=spelling, ack="stored")
+            for user, count in {"eve": 0, "ann": 1}.items():
+                with live(cluster[0], token(user, ["user"])) as client:
+                    assert len(client.ask("list-rows", topicName="t")["messages"]) == count
             cluster[0].stop()
             cluster[0].start()
-        with live(cluster[0], cluster[0].token) as admin:
-            for key in keys.values():
-                admin.publish("t", {"n": 2}, key=key, ack="stored")
-        for user, key in keys.items():
-            with live(cluster[0], token(user, ["user"])) as client:
-                assert [row["key"] for row in client.ask("list-rows", topicName="t")["messages"]] == [key]
 
 
 def test_only_live_subscribers_get_the_last_value_of_a_deleted_row(three, connect_client, topic):

@@ -55,6 +55,17 @@ struct RowReadersTests {
         }
     }
 
+    @Test("need no second normalization, whichever character follows a combining mark")
+    func idempotence() {
+        for value in UInt32(0xA0)..<0x30000 {
+            guard let scalar = Unicode.Scalar(value) else { continue }
+            // U+0345 has the highest combining class, so any other mark must move in front of it.
+            let name: String = "a\u{345}" + String(scalar)
+            let stored: String = RowReaders(users: [name], groups: []).users[0]
+            if !stored.isComposed { Issue.record("the name with U+\(String(value, radix: 16)) is not normalized") }
+        }
+    }
+
     @Test("count a name in the row's weight once more only if it is not a former reader")
     func weight() {
         // Each of these names takes 256 bytes of memory, so it adds 1 to the weight.

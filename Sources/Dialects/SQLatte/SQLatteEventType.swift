@@ -11,18 +11,16 @@ struct SQLatteEventType: Hashable {
     /// The name as the client spelled it.
     let name: String
     /// The spelling for the broker. It is in Unicode Normalization Form C, so that the broker need not normalize it
-    /// again. Two kinds of names stay as they are:
-    ///
-    /// - Those that more than double in size, because they could exceed the broker's limit on the size of a filter.
-    /// - Those with a Tibetan vowel that Swift changes again in a second normalization.
+    /// again. But a few characters triple in size in that form. A name that more than doubles stays as it is, or the
+    /// names could exceed the broker's limit on the size of a filter.
     let brokerName: String
     private let identity: NameHash
 
     init(_ name: String) {
         self.name = name
         let composed: String = name.composed
-        brokerName = composed.utf8.count <= 2 * name.utf8.count && composed.isComposed ? composed : name
-        identity = NameHash(of: brokerName)
+        brokerName = composed.utf8.count <= 2 * name.utf8.count ? composed : name
+        identity = NameHash(of: composed)
     }
 
     static func == (left: Self, right: Self) -> Bool { left.identity == right.identity }

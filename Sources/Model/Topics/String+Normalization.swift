@@ -20,8 +20,31 @@ extension String {
     func normalizedBytes() -> [UInt8] {
         var composed: [UInt8] = []
         composed.reserveCapacity(utf8.count)
-        _withNFCCodeUnits { composed.append($0) }
+        splittingTibetanVowels._withNFCCodeUnits { composed.append($0) }
         return composed
+    }
+
+    /// The text with U+0F73, U+0F75 and U+0F81 replaced by the two marks that each of them stands for.
+    ///
+    /// Swift splits these vowels too, but does not sort the resulting marks with the marks before them. Its result
+    /// would not be normalized, and two spellings of one name could count as different names.
+    private var splittingTibetanVowels: String {
+        func secondMark(of scalar: Unicode.Scalar) -> Unicode.Scalar? {
+            switch scalar.value {
+            case 0xF73: "\u{F72}"
+            case 0xF75: "\u{F74}"
+            case 0xF81: "\u{F80}"
+            default: nil
+            }
+        }
+        guard unicodeScalars.contains(where: { secondMark(of: $0) != nil }) else { return self }
+        var split = UnicodeScalarView()
+        for scalar in unicodeScalars {
+            let mark: Unicode.Scalar? = secondMark(of: scalar)
+            if mark != nil { split.append("\u{F71}") }
+            split.append(mark ?? scalar)
+        }
+        return String(split)
     }
 
     /// The text in Unicode Normalization Form C.

@@ -252,9 +252,7 @@ package struct MessageIndex: Sendable {
             // which one is visible.
             let superseded = extras.value.rows.merge(
                 head, key: key, at: RowIndex.Location(partition: number, sequence: entry.sequence))
-            if let superseded, let index = partitions[superseded.partition].index(of: superseded.sequence) {
-                partitions[superseded.partition][index].flags.formUnion(.superseded)
-            }
+            if let superseded { markSuperseded(superseded) }
             return
         }
         guard let key = RepeatKey.hash(of: message, under: deduplication.secret) else { return }
@@ -265,6 +263,11 @@ package struct MessageIndex: Sendable {
             [partitions] in partitions[$0.partition].index(of: $0.sequence) != nil
         }
         apply(updates)
+    }
+
+    private mutating func markSuperseded(_ row: RowIndex.Location) {
+        guard let index = partitions[row.partition].index(of: row.sequence) else { return }
+        partitions[row.partition][index].flags.formUnion(.superseded)
     }
 
     private mutating func addRows(_ count: Int, bytes: UInt64) {
@@ -563,7 +566,9 @@ extension MessageIndex {
         let expiring = try reader.count(upTo: count)
         guard count == partitions.reduce(0, { $0 + $1.count }) else { throw .invalid("number of messages") }
         let duplicates = try DuplicateIndex(from: &reader, origins: partitions.map(\.partition.origin))
-        let rows = try RowIndex(from: &reader, partitions: partitions.count)
+        var replaced: [RowIndex.Location] = []
+        let rows = try RowIndex(from: &reader, partitions: partitions.count, replaced: &replaced)
+        for row in replaced { markSuperseded(row) }
         if expiring > 0 { extras.value.expiring = expiring }
         if duplicates.allocatedCount > 0 { extras.value.duplicates = duplicates }
         if !rows.isEmpty { extras.value.rows = rows }

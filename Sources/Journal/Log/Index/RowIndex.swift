@@ -17,8 +17,6 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [ComposedKey: Row] = [:]
-    /// A client's spelling of each key that is not ``ComposedKey/isStable``. A checkpoint must store this spelling.
-    private var spellings: [ComposedKey: String] = [:]
     /// The row versions that have been replaced but are still in the log, keyed by their local sequence numbers. In
     /// each entry, `by` is the local sequence number of the replacement.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
@@ -50,7 +48,7 @@ struct RowIndex: Sendable {
     /// Adds a version of a row. If the row already exists, keeps the newer version and returns the location of the
     /// older one. Returns nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
-        let key = register(key)
+        let key = ComposedKey(key)
         // A row with a list of readers marks the table as restricted. The exception is a duplicate from a retried write
         // (revision 0) when the row already has a newer version, because nobody will ever read that duplicate.
         let isUnusedCopy = head.rank.revision == 0 && rows[key].map { $0.head.rank > head.rank } == true
@@ -68,13 +66,6 @@ struct RowIndex: Sendable {
         rows[key] = known
         superseded[location.sequence] = (location.partition, max(known.location.sequence, location.sequence))
         return location
-    }
-
-    /// Returns the key under which a row is stored, and keeps its spelling if a checkpoint needs it.
-    private mutating func register(_ spelling: String) -> ComposedKey {
-        let key = ComposedKey(spelling)
-        if !key.text.hasSameBytes(as: spelling), !key.isStable { spellings[key] = spelling }
-        return key
     }
 
     /// Removes outdated row versions, and returns their locations. A version is removed only after its replacement is
@@ -104,7 +95,7 @@ struct RowIndex: Sendable {
             if let number = numbers[row.location.partition] {
                 rows[key]?.location.partition = number
             } else {
-                (rows[key], spellings[key]) = (nil, nil)
+                rows[key] = nil
                 readersBySequence[row.location.sequence] = nil
             }
         }
@@ -113,11 +104,11 @@ struct RowIndex: Sendable {
 }
 
 extension RowIndex {
-    /// Encodes all rows. ``init(from:partitions:)`` reads them.
+    /// Encodes all rows. ``init(from:partitions:replaced:)`` reads them.
     func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(rows.count))
         for (key, row) in rows {
-            writer.string(spellings[key] ?? key.text)
+            writer.string(key.text)
             let head = row.head
             RowVersion(revision: head.rank.revision, readers: head.readers, former: head.former).encode(into: &writer)
             writer.u64(head.rank.stamp.time.rawValue)
@@ -134,20 +125,24 @@ extension RowIndex {
         }
     }
 
-    /// - Parameter partitions: the number of partitions.
-    init(from reader: inout ByteReader, partitions: Int) throws(FormatError) {
+    /// - Parameters:
+    ///   - partitions: the number of partitions.
+    ///   - replaced: gets the rows that have lost to another row with the same key. An older build took some Unicode
+    ///     spellings of a key for different keys.
+    init(from reader: inout ByteReader, partitions: Int, replaced: inout [Location]) throws(FormatError) {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            let key = register(try reader.string())
+            let key = try reader.string()
             let version = try RowVersion.decode(from: &reader)
             let stamp = Stamp(time: HybridTime(rawValue: try reader.u64()), origin: try reader.origin())
             let head = RowHead(
                 rank: RowRank(revision: version.revision, stamp: stamp), isDeleted: try reader.u8() != 0,
                 readers: version.readers, former: version.former)
-            if head.readers != nil { isRestricted = true }
             let partition = try reader.index(in: 0..<partitions)
             let sequence = try reader.ordinal()
-            rows[key] = Row(head: head, location: Location(partition: partition, sequence: sequence))
-            readersBySequence[sequence] = head.readers
+            if head.readers != nil { isRestricted = true }
+            if let loser = merge(head, key: key, at: Location(partition: partition, sequence: sequence)) {
+                replaced.append(loser)
+            }
         }
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let sequence = try reader.ordinal()
