@@ -3,20 +3,6 @@ import Testing
 
 @Suite("A topic's name")
 struct TopicNameTests {
-    @Test("is read only once in a sort, which orders by normal form and then breaks ties")
-    func sortingByTopic() throws {
-        let texts: [String] = ["e\u{301}", "z", "\u{E9}", "e"]
-        let names: [TopicName] = try texts.map { try TopicName($0) }
-        var reads = 0
-        func name(at index: Int) -> TopicName {
-            reads += 1
-            return names[index]
-        }
-        let order: [Int] = names.indices.sorted(byTopic: name(at:), then: { $0 > $1 })
-        #expect(order == [3, 1, 2, 0])
-        #expect(reads == names.count)
-    }
-
     @Test("gives the name of its dead-letter topic, and can be derived from that name")
     func deadLetters() throws {
         let name = try TopicName("a/b")

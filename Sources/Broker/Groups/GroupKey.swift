@@ -73,19 +73,9 @@ package struct GroupKey: Hashable, Comparable, Sendable {
 
     package static func < (left: GroupKey, right: GroupKey) -> Bool {
         guard left.topic == right.topic else { return left.topic < right.topic }
-        return left.precedesInTopic(right)
+        if left.hasSameName(as: right) { return !left.acknowledges && right.acknowledges }
+        return left.composedName.bytesPrecede(right.composedName)
     }
-
-    /// Like `<`, for two groups of the same topic.
-    func precedesInTopic(_ other: GroupKey) -> Bool {
-        if hasSameName(as: other) { return !acknowledges && other.acknowledges }
-        return composedName.utf8.lexicographicallyPrecedes(other.composedName.utf8)
-    }
-}
-
-extension Sequence where Element == GroupKey {
-    /// Sorts the keys in the same order as `sorted()`.
-    func sortedByTopic() -> [GroupKey] { sorted(byTopic: { $0.topic }, then: { $0.precedesInTopic($1) }) }
 }
 
 /// Identifies a message that was dispatched to a group member. The dispatching event loop assigns the number.

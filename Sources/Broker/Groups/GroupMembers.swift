@@ -16,7 +16,7 @@ package struct GroupMembers {
     subscript(key: GroupKey) -> LoadBalancer<GroupMember>? { balancers[key] }
 
     /// The topic's non-empty groups, sorted.
-    func keys(of topic: TopicName) -> [GroupKey] { keysOfTopics[topic]?.sorted(by: { $0.precedesInTopic($1) }) ?? [] }
+    func keys(of topic: TopicName) -> [GroupKey] { keysOfTopics[topic]?.sorted() ?? [] }
 
     func group(of announcement: PresenceKey) -> GroupKey? { groups[announcement] }
 

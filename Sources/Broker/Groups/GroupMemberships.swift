@@ -126,7 +126,7 @@ package struct GroupMemberships {
     /// Removes a closing connection from all its groups.
     package mutating func closed(_ participant: Participant, _ turn: inout Turn) {
         guard !clients.isEmpty else { return }
-        for topic in clients[participant.connection]?.groups.keys.sorted(byTopic: { $0 }) ?? [] {
+        for topic in clients[participant.connection]?.groups.keys.sorted() ?? [] {
             leave(topic, participant, &turn)
         }
     }

@@ -43,10 +43,10 @@ package struct GroupRecords {
     package var count: Int { known.count }
 
     /// All groups, sorted.
-    var keys: [GroupKey] { known.keys.sortedByTopic() }
+    var keys: [GroupKey] { known.keys.sorted() }
 
     /// The groups of one topic, sorted.
-    func keys(of topic: TopicName) -> [GroupKey] { known.keys(of: topic).sortedByTopic() }
+    func keys(of topic: TopicName) -> [GroupKey] { known.keys(of: topic).sorted() }
 
     package subscript(key: GroupKey) -> GroupRecord? { known[key]?.record }
 
@@ -232,7 +232,7 @@ package struct GroupRecords {
     ) -> [GroupKey] {
         guard isRenewalDue else { return [] }
         isRenewalDue = false
-        return keys.sortedByTopic().filter { key in
+        return keys.sorted().filter { key in
             guard let group = known[key] else { return false }
             let hasMembers = members[key] != nil
             if hasMembers { known[key]!.lastUsed = now.monotonic }

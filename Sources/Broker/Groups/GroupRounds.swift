@@ -66,7 +66,7 @@ package struct GroupRounds {
 
     /// Moves the deferred groups to the end of the dispatch queue, behind any groups left over from earlier rounds.
     package mutating func queueDeferred() {
-        for key in deferred.sortedByTopic() { due.append(key) }
+        for key in deferred.sorted() { due.append(key) }
         deferred = []
     }
 
@@ -101,6 +101,6 @@ package struct GroupRounds {
     package mutating func drainUnsaved() -> [GroupKey] {
         saveAt = .distantFuture
         defer { unsaved = [] }
-        return unsaved.sortedByTopic()
+        return unsaved.sorted()
     }
 }

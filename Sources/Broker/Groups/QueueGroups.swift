@@ -663,7 +663,7 @@ package struct QueueGroups {
         let returned = shares.reassign(at: turn.now.monotonic)
         if shares.dueAt < .distantFuture { rounds.schedule(at: shares.dueAt, &turn) }
         guard let returned else { return nil }
-        for (key, before) in given.sorted(byTopic: { $0.key.topic }, then: { $0.key.precedesInTopic($1.key) }) {
+        for (key, before) in given.sorted(by: { $0.key < $1.key }) {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
             // This node takes over the partitions of a peer that seems dead. But the peer may have come back for a
             // moment. While the peer was back, this node skipped the messages in those partitions. Read the partitions

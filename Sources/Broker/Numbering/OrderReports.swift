@@ -62,7 +62,7 @@ package struct OrderReports {
             renewals.remove(name)
             if let topic = topics[name], topic.isNumbered, topic.followerCount > 0 { startReport(topic, &turn) }
         }
-        for (name, report) in unsent.sorted(byTopic: { $0.key }) {
+        for (name, report) in unsent.sorted(by: { $0.key < $1.key }) {
             let issuer = Partition(origin: location.origin, generation: report.generation)
             let message = NumberingMessage.order(name, issuer: issuer, loop: location.loop, report.order)
             for node in nodes { turn.emit(.peerMessage(.numbering(message), to: node, loop: 0)) }

@@ -44,7 +44,7 @@ struct Departures {
     mutating func removeAll(in name: TopicName) -> [PresenceKey] {
         guard let keys = keysOfTopics.removeValue(forKey: name) else { return [] }
         for key in keys { queue.remove(key) }
-        return keys.sorted(byTopic: { $0.scope.topic }, then: { $0.precedesInTopic($1) })
+        return keys.sorted()
     }
 
     private mutating func removeFromIndex(_ key: PresenceKey) {

@@ -182,13 +182,13 @@ package struct Presence {
         // Check the rate limits before the slow sorting below. Otherwise a client that is over the limit could keep the
         // event loop busy sorting, just by trying to log in again and again.
         guard names.allSatisfy({ rates.allows(participant, in: $0, at: now) }) else { return false }
-        return names.sorted(byTopic: { $0 }).allSatisfy { rates.charge(participant, in: $0, at: now) }
+        return names.sorted().allSatisfy { rates.charge(participant, in: $0, at: now) }
     }
 
     /// Updates a session's presence entries after it has authenticated as a different user. Entries that show a custom
     /// name (``MemberIdentity``) stay unchanged.
     package mutating func userChanged(_ participant: Participant, from previous: String, _ turn: inout Turn) {
-        for (name, entry) in (members[participant.connection] ?? [:]).sorted(byTopic: { $0.key })
+        for (name, entry) in (members[participant.connection] ?? [:]).sorted(by: { $0.key < $1.key })
         where entry.user == previous {
             var renamed = entry
             renamed.user = participant.user
@@ -430,7 +430,7 @@ package struct Presence {
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         occupancy.stopWatching(connection)
         guard typingStarts.discard(connection) != nil else { return }
-        for name in typists[connection]?.topics.keys.sorted(byTopic: { $0 }) ?? [] {
+        for name in typists[connection]?.topics.keys.sorted() ?? [] {
             stopTyping(name, connection, &turn)
         }
     }

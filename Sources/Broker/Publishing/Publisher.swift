@@ -143,7 +143,7 @@ final class Publisher {
         // Look up the last value of each row that will be deleted. The lookup must see all earlier writes. So if this
         // event loop has not delivered all of them yet, read to the end of the log.
         let last = deliverer.isBehind ? context.ledger.lastSequence : context.topics.deliveredThrough
-        for name in tables.sorted(byTopic: { $0 }) { rowDeletions.readRows(of: name, through: last, &turn) }
+        for name in tables.sorted() { rowDeletions.readRows(of: name, through: last, &turn) }
     }
 
     private func acknowledge(_ entry: PublishBatch.Entry, _ result: Result<Receipt, Refusal>, _ turn: inout Turn) {

@@ -366,7 +366,7 @@ package struct RequestRouter {
         for number in client.asked.sorted() {
             if let request = remove(number, &sessions, &turn) { withdraw(number, request, &turn) }
         }
-        for name in client.registrations.keys.sorted(byTopic: { $0 }) {
+        for name in client.registrations.keys.sorted() {
             unregisterResponder(name, sessions[sessionIndex].participant, &turn)
         }
     }

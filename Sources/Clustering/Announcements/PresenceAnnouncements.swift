@@ -214,7 +214,7 @@ package struct PresenceAnnouncements {
                 if case .early = standing { continue }
                 ready.append(change)
             }
-            let sorted = ready.sorted(byTopic: { $0.key.scope.topic }, then: { $0.key.precedesInTopic($1.key) })
+            let sorted = ready.sorted { $0.key < $1.key }
             shifts += applyOrHold(sorted, of: peer, topics: topics)
         }
         return shifts

@@ -36,7 +36,7 @@ struct PresenceSet: Equatable {
         let all: [(key: PresenceKey, entry: PresenceEntry)] = scopes.flatMap { scope, entries in
             entries.map { (PresenceKey(scope.kind, in: scope.topic, connection: $0.key), $0.value) }
         }
-        return all.sorted(byTopic: { $0.key.scope.topic }, then: { $0.key.precedesInTopic($1.key) })
+        return all.sorted(by: { $0.key < $1.key })
     }
 
     /// Returns the changes that remove the members and typing users of a topic.

@@ -12,11 +12,6 @@ package struct PresenceKey: Hashable, Comparable, Sendable {
     package static func < (left: PresenceKey, right: PresenceKey) -> Bool {
         (left.scope, left.connection) < (right.scope, right.connection)
     }
-
-    /// Like `<`, for two keys of the same topic.
-    package func precedesInTopic(_ other: PresenceKey) -> Bool {
-        (scope.kind.rawValue, connection) < (other.scope.kind.rawValue, other.connection)
-    }
 }
 
 /// A topic and a kind of presence in it.

@@ -109,24 +109,6 @@ extension TopicName {
     package func precedes(_ position: Position) -> Bool { Position(self).precedes(position) }
 }
 
-extension Sequence {
-    /// Sorts by topic name.
-    ///
-    /// `breakTie` tells whether the first of two elements with equal names sorts before the second.
-    package func sorted(
-        byTopic topic: (Element) -> TopicName, then breakTie: (Element, Element) -> Bool = { _, _ in false }
-    ) -> [Element] {
-        let elements = Array(self)
-        guard elements.count > 1 else { return elements }
-        let names: [String] = elements.map { TopicName.Position(topic($0)).composed }
-        let order: [Int] = elements.indices.sorted { (left: Int, right: Int) -> Bool in
-            if names[left].hasSameBytes(as: names[right]) { return breakTie(elements[left], elements[right]) }
-            return names[left].bytesPrecede(names[right])
-        }
-        return order.map { elements[$0] }
-    }
-}
-
 /// Why a topic name or a topic filter is invalid.
 package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible {
     case empty

@@ -44,7 +44,7 @@ package struct InterestUpdates {
                 // Replace another spelling with that of the topic, which is cheaper to compare. If there is none, this
                 // node has not published to the topic, and has no offset to report.
                 let composed: [TopicName] = names.compactMap { $0.isComposed ? $0 : topics.spelling(of: $0) }
-                found = composed.sorted(byTopic: { $0 }).filter { !interest.wants($0) }
+                found = composed.sorted().filter { !interest.wants($0) }
             } else {
                 filters = FilterTree<Void>(added)
             }

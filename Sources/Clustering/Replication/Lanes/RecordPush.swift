@@ -164,7 +164,7 @@ package struct RecordPush {
             for mark in ledger.highWatermarks(matching: interest.filters) { highWatermarks[mark.topic] = mark }
         }
         guard !highWatermarks.isEmpty else { return [] }
-        let marks = highWatermarks.values.sorted(byTopic: { $0.topic }).filter { interest.wants($0.topic) }
+        let marks = highWatermarks.values.sorted(by: { $0.topic < $1.topic }).filter { interest.wants($0.topic) }
         highWatermarks.removeAll()
         return marks
     }

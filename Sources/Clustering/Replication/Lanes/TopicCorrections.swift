@@ -54,7 +54,7 @@ struct TopicCorrections {
         if let current = round, current.unsent.isEmpty, window.isReceived(current.lastFrame) { round = nil }
         guard round == nil, !nextTopics.isEmpty else { return }
         var items = Deque<LaneItem>()
-        for name in nextTopics.sorted(byTopic: { $0 }) {
+        for name in nextTopics.sorted() {
             guard let entry = ledger.topicEntry(name), Self.canSend(entry) else { continue }
             // A snapshot starts with the deletion. Send it last, so that the peer never finds the name unused. Only
             // older builds need the deletion: for newer ones, the creation ends the earlier generations.

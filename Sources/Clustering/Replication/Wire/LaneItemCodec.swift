@@ -51,7 +51,7 @@ extension LaneItem {
             writer.highWatermarks(marks)
         case .subscribers(let counts):
             writer.u8(10)
-            writer.list(counts.sorted(byTopic: { $0.key })) {
+            writer.list(counts.sorted(by: { $0.key < $1.key })) {
                 $0.string($1.key.text)
                 $0.varint($1.value)
             }

@@ -93,13 +93,13 @@ struct CentrifugoSubscriptions {
     /// The field `subs` of the reply to `connect`; nil if there are no subscriptions.
     func results(at now: WallTime) -> CentrifugoField.Value? {
         guard subscriptions.count > 0 else { return nil }
-        let sorted = Array(subscriptions.values).sorted(byTopic: { $0.channel.topic })
+        let sorted = Array(subscriptions.values).sorted(by: { $0.channel.topic < $1.channel.topic })
         return .map(sorted.map { ($0.channel.name, $0.result(at: now)) })
     }
 
     /// Starts live delivery for all subscriptions. Call it after sending the reply to `connect`.
     mutating func startAll(_ outbox: inout CentrifugoOutbox) {
-        for topic in subscriptions.keys.sorted(byTopic: { $0 }) { subscriptions[topic]?.start(&outbox) }
+        for topic in subscriptions.keys.sorted() { subscriptions[topic]?.start(&outbox) }
     }
 
     mutating func renew(_ topic: TopicName, with grant: CentrifugoGrant) { subscriptions[topic]?.grant = grant }

@@ -100,6 +100,6 @@ struct PusherChannelChanges {
     mutating func removeDueCounts(at now: MonotonicTime) -> [Change] {
         guard countsDue <= now else { return [] }
         defer { (delayedCounts, countsDue) = ([:], now + Occupancy.countDelay) }
-        return delayedCounts.sorted(byTopic: { $0.key }).map(\.value)
+        return delayedCounts.sorted(by: { $0.key < $1.key }).map(\.value)
     }
 }
