@@ -47,34 +47,31 @@ package struct InterestDifference {
     /// Only the last part carries the new version, so that the peer cannot confirm it before it has all parts. Each
     /// part is a valid item by itself.
     package struct Parts: Sequence, IteratorProtocol {
-        /// Nil after the last part.
-        private var difference: InterestDifference?
-        /// How many filters the earlier parts contain.
-        private var position = 0
+        private var changes: ListParts<CompactDictionary<TopicFilter, Int>>?
+        private var base: UInt64 = 0
+        private var version: UInt64 = 0
 
         /// Creates an empty sequence.
         init() {}
 
-        fileprivate init(difference: InterestDifference) { self.difference = difference }
+        fileprivate init(difference: InterestDifference) {
+            changes = ListParts(difference.changes, limit: LaneItem.partBytes) { $0.key.text.utf8.count + 2 }
+            (base, version) = (difference.base, difference.version)
+        }
 
-        var isEmpty: Bool { difference == nil }
+        var isEmpty: Bool { changes == nil }
 
         package mutating func next() -> LaneItem? {
-            guard let difference else { return nil }
-            let partialVersion: UInt64 = difference.base == 0 ? LocalInterest.emptyVersion : difference.base
-            let base: UInt64 = position == 0 ? difference.base : partialVersion
-            var (added, removed, bytes): ([TopicFilter], [TopicFilter], Int) = ([], [], 0)
-            while position < difference.changes.count, added.count + removed.count < LaneItem.maximumEntries - 1 {
-                let filter: TopicFilter = difference.changes.key(at: position)
-                bytes += filter.text.utf8.count + 2
-                guard bytes <= LaneItem.partBytes else { break }
-                if difference.changes[valueAt: position] > 0 { added.append(filter) } else { removed.append(filter) }
-                position += 1
+            guard let part = changes?.next() else { return nil }
+            if part.isLast { changes = nil }
+            var (added, removed): ([TopicFilter], [TopicFilter]) = ([], [])
+            for (filter, change) in part.elements {
+                if change > 0 { added.append(filter) } else { removed.append(filter) }
             }
-            let isLast: Bool = position == difference.changes.count
-            if isLast { self = Parts() }
+            let partialVersion: UInt64 = base == 0 ? LocalInterest.emptyVersion : base
             return .interest(
-                base: base, version: isLast ? difference.version : partialVersion, added: added, removed: removed)
+                base: part.isFirst ? base : partialVersion, version: part.isLast ? version : partialVersion,
+                added: added, removed: removed)
         }
     }
 }

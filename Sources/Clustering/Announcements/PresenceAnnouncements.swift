@@ -55,18 +55,15 @@ package struct PresenceAnnouncements {
     package func items(after told: UInt64, in wireVersion: UInt8) -> [LaneItem] {
         if told > 0, let changes = local.changes(after: told) {
             var base = told
-            let parts = LaneItem.parts(
-                changes.map { $0.readable(in: wireVersion) }, of: LaneItem.partBytes, size: { $0.wireSize })
-            return parts.map { part in
-                defer { base += UInt64(part.count) }
-                return .presence(base: base, part)
+            let readable: [PresenceChange] = changes.map { $0.readable(in: wireVersion) }
+            return ListParts(readable, limit: LaneItem.partBytes, size: { $0.wireSize }).map { part -> LaneItem in
+                defer { base += UInt64(part.elements.count) }
+                return .presence(base: base, part.elements)
             }
         }
         let entries = local.set.sorted.filter { $0.key.scope.kind.needs <= wireVersion }
-        let parts = LaneItem.parts(entries, of: LaneItem.partBytes) { $0.key.wireSize + $0.entry.wireSize }
-        return parts.enumerated().map { number, part in
-            .presenceSet(version: local.version, isFirst: number == 0, isLast: number == parts.count - 1, part)
-        }
+        let parts = ListParts(entries, limit: LaneItem.partBytes) { $0.key.wireSize + $0.entry.wireSize }
+        return parts.map { .presenceSet(version: local.version, isFirst: $0.isFirst, isLast: $0.isLast, $0.elements) }
     }
 
     /// Registers an event loop that wants to be notified when every reachable member has received all presence changes

@@ -173,7 +173,7 @@ package final class ControlDriver: Sendable {
 
     /// - Parameter byteLimit: the limit for queued records, and for each kind of input in ``ControlBacklog``.
     package init(
-        loop: any EventLoop, plane: ControlPlane, ledger: PeerLedger, clock: @escaping @Sendable () -> Now,
+        loop: any EventLoop, plane: sending ControlPlane, ledger: PeerLedger, clock: @escaping @Sendable () -> Now,
         logger: Logger, byteLimit: Int = 64 << 20
     ) {
         self.loop = loop

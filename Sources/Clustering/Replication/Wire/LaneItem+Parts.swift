@@ -16,10 +16,8 @@ extension LaneItem {
     /// filters. The items also carry `highWatermarks`. If that list is long, it is split into several items, and only
     /// the last item contains the version.
     static func interestConfirmed(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
-        let parts = parts(highWatermarks, of: partBytes) { $0.topic.text.utf8.count + 34 }
-        return parts.enumerated().map { number, part in
-            .interestConfirmed(version: number == parts.count - 1 ? version : 0, highWatermarks: part)
-        }
+        let parts = ListParts(highWatermarks, limit: partBytes) { $0.topic.text.utf8.count + 34 }
+        return parts.map { LaneItem.interestConfirmed(version: $0.isLast ? version : 0, highWatermarks: $0.elements) }
     }
 
     /// Returns the items that start a session. They carry `vector`, which says which records this node has synced to
@@ -42,33 +40,16 @@ extension LaneItem {
     /// A long list is split into parts. To mark a part as a continuation, the sender repeats the last topic of the
     /// previous part, with a count of 0. Older versions of Roost do not know this marker, and keep only the last part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
-        let parts = parts(counts, of: wholeBytes) { sizeOfCount(for: $0.key) }
-        return parts.enumerated().map { number, part in
-            var counts = Dictionary(uniqueKeysWithValues: part.map { ($0.key, $0.value) })
-            if number > 0, let last = parts[number - 1].last { counts[last.key] = 0 }
+        let parts = ListParts(counts, limit: wholeBytes) { sizeOfCount(for: $0.key) }
+        var previous: TopicName?
+        return parts.map { part -> LaneItem in
+            var counts = Dictionary(uniqueKeysWithValues: part.elements.map { ($0.key, $0.value) })
+            if let previous { counts[previous] = 0 }
+            previous = part.elements.last?.key
             return .subscribers(counts)
         }
     }
 
     /// An upper bound for the size of one topic's subscriber count in an item, in bytes.
     static func sizeOfCount(for topic: TopicName) -> Int { topic.text.utf8.count + 12 }
-
-    /// Splits elements into parts of at most `limit` bytes and ``maximumEntries`` elements. An element that is larger
-    /// than `limit` gets a part of its own. If there are no elements, returns one empty part.
-    static func parts<Element>(
-        _ elements: some Sequence<Element>, of limit: Int, size: (Element) -> Int
-    ) -> [[Element]] {
-        var parts: [[Element]] = [[]]
-        var bytes = 0
-        for element in elements {
-            let count = parts[parts.count - 1].count
-            if count > 0, bytes + size(element) > limit || count == maximumEntries - 1 {
-                parts.append([])
-                bytes = 0
-            }
-            parts[parts.count - 1].append(element)
-            bytes += size(element)
-        }
-        return parts
-    }
 }
