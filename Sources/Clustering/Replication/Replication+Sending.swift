@@ -227,8 +227,8 @@ extension Replication {
         case .push(let peer, let boot):
             guard let index = index(of: peer, boot),
                 lanes[index].push.prepare(
-                    chunk, snapshot: { Self.snapshot(of: turn.ledger.registry) }, tail: tail,
-                    pause: settings.damagedReadRetryDelay, at: turn.now)
+                    chunk, registry: { turn.ledger.registry }, tail: tail, pause: settings.damagedReadRetryDelay,
+                    at: turn.now)
             else { break }
             if chunk.needsSnapshot { counters.snapshotsSent += 1 }
         case .pull(let peer, let boot, let origin):
@@ -237,7 +237,7 @@ extension Replication {
             }
             if chunk.needsSnapshot {
                 counters.snapshotsSent += 1
-                lanes[index].push.append(Self.snapshot(of: turn.ledger.registry))
+                lanes[index].push.append(snapshotOf: turn.ledger.registry)
             }
             lanes[index].push.append(items)
         case .repair(let peer, let boot):
@@ -264,30 +264,5 @@ extension Replication {
     /// The lane to one process of a peer; nil if there is none.
     func index(of peer: NodeID, _ boot: Boot) -> LaneIndex? {
         index(of: peer).flatMap { lanes[$0].boot == boot ? $0 : nil }
-    }
-
-    /// Returns a snapshot of the registry (the cluster metadata), as a list of records. A peer needs the snapshot if it
-    /// has missed metadata changes that are no longer in the log. The records of a snapshot are not numbered: their
-    /// `position` is 0.
-    private static func snapshot(of registry: Registry) -> [LaneItem] {
-        var items: [LaneItem] = []
-        for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {
-            items.append(.snapshot(.member(MemberRecord(node: node, name: member.name)), member.stamp))
-        }
-        for (_, departure) in registry.departed.sorted(by: { $0.key < $1.key }) {
-            items.append(.snapshot(.departure(departure.record), departure.stamp))
-        }
-        for (id, entry) in registry.schedules.sorted(by: { $0.key < $1.key }) {
-            items.append(.snapshot(.schedule(entry.snapshotChange(id: id)), entry.stamp))
-        }
-        items += registry.purges.map { LaneItem.snapshot(.purge($0), .snapshotDeletion) }
-        // Dead-letter topics go last. Otherwise, the readers of a deleted topic could see its successor's dead letters.
-        let entries = registry.sortedEntries
-        let sources: [TopicEntry] = entries.filter { $0.name.deadLetterSource == nil }
-        let deadLetters: [TopicEntry] = entries.filter { $0.name.deadLetterSource != nil }
-        for entry in sources + deadLetters {
-            for (change, stamp) in entry.snapshotChanges { items.append(.snapshot(.topic(change), stamp)) }
-        }
-        return items
     }
 }

@@ -35,7 +35,7 @@ package enum PurgeRecord: Hashable, Sendable {
 /// name (the *fingerprint*), and the topic's last generation number. A topic gets a new generation number each time it
 /// is created.
 struct ForgottenNames: Equatable, Sendable {
-    private struct Item: Equatable, Sendable {
+    fileprivate struct Item: Equatable, Sendable {
         let high: UInt64
         let low: UInt32
         var ended: UInt32
@@ -98,10 +98,7 @@ struct ForgottenNames: Equatable, Sendable {
         count -= 1
     }
 
-    /// All forgotten names, sorted by fingerprint.
-    var all: some Sequence<(fingerprint: TopicFingerprint, ended: UInt32)> {
-        buckets.lazy.joined().map { ($0.fingerprint, $0.ended) }
-    }
+    var records: ForgottenTopics { ForgottenTopics(items: buckets.joined().makeIterator()) }
 
     private static func bucket(of fingerprint: TopicFingerprint) -> Int { Int(fingerprint.high >> 54) }
 
@@ -113,5 +110,14 @@ struct ForgottenNames: Equatable, Sendable {
             if buckets[bucket][middle].fingerprint < fingerprint { low = middle + 1 } else { high = middle }
         }
         return low
+    }
+}
+
+/// A ``PurgeRecord`` for each forgotten name, sorted by fingerprint. The records are created on demand.
+package struct ForgottenTopics: Sequence, IteratorProtocol {
+    fileprivate var items: FlattenSequence<[[ForgottenNames.Item]]>.Iterator
+
+    package mutating func next() -> PurgeRecord? {
+        items.next().map { PurgeRecord.forgotten($0.fingerprint, generation: $0.ended) }
     }
 }

@@ -216,9 +216,12 @@ extension Registry {
     /// The records that tell another node which topic names this node has purged. Purging replaces the names of deleted
     /// topics with hashes. The records are sent in snapshots, so that the receiving node purges the same names.
     package var purges: [PurgeRecord] {
-        guard let forgotten else { return [] }
-        return [.begun] + forgotten.all.map { .forgotten($0.fingerprint, generation: $0.ended) }
+        guard let forgottenTopics else { return [] }
+        return [.begun] + Array(forgottenTopics)
     }
+
+    /// The records of ``purges`` that name a topic; nil if the registry has never started a purge.
+    package var forgottenTopics: ForgottenTopics? { forgotten?.records }
 
     /// Forgets the names of all deleted topics. Only the first call has an effect.
     private mutating func forgetDeletedNamesOnce() {

@@ -202,7 +202,7 @@ struct RecordPushTests {
         let first = push.nextRead(of: own, byteLimit: 1, at: .zero)
         _ = push.start(from: VersionVector(), of: own, tail: tail)
         let early = push.nextRead(of: own, byteLimit: 1, at: .zero)
-        let isUsed = push.prepare(JournalChunk(next: 50), snapshot: { [] }, tail: tail, pause: .zero, at: .zero)
+        let isUsed = push.prepare(JournalChunk(next: 50), registry: { Registry() }, tail: tail, pause: .zero, at: .zero)
         let second = push.nextRead(of: own, byteLimit: 1, at: .zero)
         #expect(first != nil)
         #expect(early == nil)

@@ -24,4 +24,34 @@ struct RegistrySnapshotTests {
         let received: [TopicName] = bench.left.sequenced.compactMap { $0.transition?.name }
         #expect(received == names)
     }
+
+    @Test("is created on demand, but shows the registry as it was at the start")
+    func onDemand() throws {
+        let stamp = Stamp(time: HybridTime(milliseconds: 1, counter: 0), origin: BenchLedger(node: 1).origin)
+        let names: [TopicName] = try (0..<5_000).map { try TopicName("rooms/\($0)") }
+        var registry = Registry()
+        for name in names {
+            let creation = TopicChange.created(
+                name, generation: 1, kind: .stream, durability: .disk, owner: "ann", groups: [],
+                settings: TopicSettings())
+            registry.merge(creation, stamp: stamp)
+        }
+        registry.merge(PurgeRecord.begun)
+        for name in names.prefix(100) { registry.merge(TopicChange.destroyed(name, generation: 1), stamp: stamp) }
+        var queue = ItemQueue()
+        queue.append(snapshotOf: registry)
+        #expect(queue.count < 100)
+        var expected = Registry()
+        for purge in registry.purges { expected.merge(purge) }
+        for entry in registry.entries { expected.merge(entry) }
+        for name in names { registry.merge(TopicChange.destroyed(name, generation: 1), stamp: stamp) }
+        var received = Registry()
+        while case .record(let record)? = queue.first {
+            queue.removeFirst()
+            if case .topic(let change) = record.body { received.merge(change, stamp: stamp) }
+            if case .purge(let purge) = record.body { received.merge(purge) }
+        }
+        #expect(received.liveCount == 4_900 && received.forgottenCount == 100)
+        #expect(received == expected)
+    }
 }

@@ -1,4 +1,3 @@
-import DequeModule
 import Model
 
 /// Decides which of this node's own records to send to a peer next. The records come from memory if the peer is almost
@@ -25,7 +24,7 @@ package struct RecordPush {
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
     /// Items that were read but not sent yet.
-    private var prepared = Deque<LaneItem>()
+    private var prepared = ItemQueue()
     /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
     /// The number of outdated log reads, whose results must be ignored. A running read becomes outdated when the stream
@@ -102,7 +101,6 @@ package struct RecordPush {
             }
             body.append(item)
             prepared.removeFirst()
-            if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
         // The batch's last item is now in a frame, so mark the batch as sent. A batch can span several frames. If it
@@ -185,17 +183,17 @@ package struct RecordPush {
     /// Queues the result of a log read for sending to the peer.
     ///
     /// - Parameters:
-    ///   - snapshot: returns a snapshot of the registry (the cluster metadata). The snapshot is sent first if some
-    ///     metadata records are no longer in the log.
+    ///   - registry: returns the cluster metadata. A snapshot of it is sent first if some metadata records are no
+    ///     longer in the log.
     ///   - pause: how long to wait before damaged records are read again.
     /// - Returns: false if the result is outdated and was ignored. That happens if this node started to send its
     ///   records afresh during the read.
     package mutating func prepare(
-        _ chunk: JournalChunk, snapshot: () -> [LaneItem], tail: RecordTail, pause: Duration, at now: MonotonicTime
+        _ chunk: JournalChunk, registry: () -> Registry, tail: RecordTail, pause: Duration, at now: MonotonicTime
     ) -> Bool {
         guard !isStale(), case .log(_, true) = source else { return false }
-        if chunk.needsSnapshot { prepared += snapshot() }
-        prepared += chunk.items(beyond: &after)
+        if chunk.needsSnapshot { prepared.append(snapshotOf: registry()) }
+        prepared.append(chunk.items(beyond: &after))
         if chunk.isHeldUp { heldUpUntil = now + pause }
         // Reading the log skips records that have been replaced by newer ones. A skipped record counts as replicated
         // only once the peer has its replacement, which can be anywhere later in the log. So after a skip, leave
@@ -226,7 +224,10 @@ package struct RecordPush {
 
     /// Queues the items that answer a request from the peer. This node sends these items before it sends any more of
     /// its own records.
-    package mutating func append(_ items: [LaneItem]) { prepared += items }
+    package mutating func append(_ items: [LaneItem]) { prepared.append(items) }
+
+    /// Queues a snapshot of the registry, as part of the answer to a request from the peer.
+    package mutating func append(snapshotOf registry: Registry) { prepared.append(snapshotOf: registry) }
 }
 
 extension JournalChunk {

@@ -58,7 +58,7 @@ struct TopicCorrections {
             guard let entry = ledger.topicEntry(name), Self.canSend(entry) else { continue }
             // A snapshot starts with the deletion. Send it last, so that the peer never finds the name unused. Only
             // older builds need the deletion: for newer ones, the creation ends the earlier generations.
-            let snapshot: [LaneItem] = entry.snapshotChanges.map { LaneItem.snapshot(.topic($0.change), $0.stamp) }
+            let snapshot: [LaneItem] = LaneItem.snapshot(of: entry)
             items.append(contentsOf: snapshot.dropFirst())
             items.append(contentsOf: snapshot.prefix(1))
         }

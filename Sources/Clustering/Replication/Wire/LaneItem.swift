@@ -70,6 +70,11 @@ extension LaneItem {
         .record(Record(origin: stamp.origin, slot: .system, position: 0, time: stamp.time, seen: 0, body: body))
     }
 
+    /// Returns the records of a registry snapshot that describe one topic.
+    static func snapshot(of topic: TopicEntry) -> [LaneItem] {
+        topic.snapshotChanges.map { LaneItem.snapshot(.topic($0.change), $0.stamp) }
+    }
+
     /// Whether the item starts a session.
     var isStart: Bool {
         if case .start = self { true } else { false }
