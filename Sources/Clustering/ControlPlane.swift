@@ -230,7 +230,7 @@ package struct ControlPlane {
     /// The subscriber counts that peers have announced, as presence events. A newly started event loop needs them to
     /// catch up.
     package var peerSubscribers: [PresenceEvent] {
-        replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
+        replication.presence.peerSubscribers.map { event(of: $0) }
     }
 
     private func name(of node: NodeID) -> String {

@@ -5,12 +5,14 @@ import json
 import random
 import time
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 from websockets.sync.client import connect
 
 from cluster import eventually
 from live import LIMIT
+from test_costly_requests import ask_all
+from wire import Wire
 
 ROOM = "room"
 
@@ -169,3 +171,24 @@ def test_a_member_list_is_never_older_than_the_events_before_it(node, connect_cl
                 first, last = (each for each in frames if each.get("method") != "set-presence")
                 assert first["type"] == "response" or last["data"]["members"][0].get("state") == state
             time.sleep(0.011)  # a client may change its state 100 times per second
+
+
+def test_a_long_list_reaches_a_restarted_node_and_is_removed_with_its_own_node(fresh_three):
+    owner, restarted, _ = fresh_three.nodes
+    rooms = [f"rooms/{number}" for number in range(1_000)]
+
+    def await_entries(count):
+        for node in fresh_three.running():
+            if node is not owner:
+                eventually(f"{node.name} has {count}", lambda: node.metric("roost_presences", at="peers") == count)
+
+    with ExitStack() as stack:
+        wires = [stack.enter_context(closing(Wire(owner))) for _ in range(9)]
+        ask_all(wires[0], "create-topic", [{"topicName": room} for room in rooms])
+        for wire in wires:
+            ask_all(wire, "subscribe", [{"topicName": room, "presence": True} for room in rooms])
+        restarted.stop()
+        restarted.start()
+        await_entries(len(wires) * len(rooms))
+        owner.kill()
+        await_entries(0)

@@ -16,6 +16,8 @@ package struct PresenceAnnouncements {
     private let node: NodeID
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
+    /// The peers whose copies may still have stale entries.
+    private var stalePeers: Set<NodeID> = []
     private var users = UserCounts()
     /// The presence changes that some reachable node has not received yet, and the event loop that waits for each.
     private var unconfirmed = PendingConfirmations()
@@ -27,6 +29,8 @@ package struct PresenceAnnouncements {
     /// After this many checks of held entries, further checks wait for ``advance(topics:)``. Otherwise a burst of
     /// changes to a topic would check every entry once for each change.
     private static let checkLimit = 1_024
+    /// How many stale entries of a peer are removed in one step.
+    package static let removalsPerRound = 2_048
 
     /// - Parameter node: this node.
     package init(node: NodeID) { self.node = node }
@@ -46,24 +50,35 @@ package struct PresenceAnnouncements {
         }
     }
 
-    /// Returns the updates that a peer needs for its copy of this node's presence set. Normally these are only the
-    /// changes. If this node no longer has all of those changes, it returns the whole set.
+    /// Returns the changes that bring a peer's copy of this node's presence set up to date. Returns nil if the peer
+    /// needs the whole set, because it has no copy or because this node no longer has all of those changes.
     ///
     /// - Parameters:
     ///   - told: the version of the peer's copy.
     ///   - wireVersion: the version of the wire format that the peer supports.
-    package func items(after told: UInt64, in wireVersion: UInt8) -> [LaneItem] {
-        if told > 0, let changes = local.changes(after: told) {
-            var base = told
-            let readable: [PresenceChange] = changes.map { $0.readable(in: wireVersion) }
-            return ListParts(readable, limit: LaneItem.partBytes, size: { $0.wireSize }).map { part -> LaneItem in
-                defer { base += UInt64(part.elements.count) }
-                return .presence(base: base, part.elements)
-            }
+    package func changes(after told: UInt64, in wireVersion: UInt8) -> [LaneItem]? {
+        guard told > 0, let changes = local.changes(after: told) else { return nil }
+        var base = told
+        let readable: [PresenceChange] = changes.map { $0.readable(in: wireVersion) }
+        return ListParts(readable, limit: LaneItem.partBytes, size: { $0.wireSize }).map { part -> LaneItem in
+            defer { base += UInt64(part.elements.count) }
+            return .presence(base: base, part.elements)
         }
-        let entries = local.set.sorted.filter { $0.key.scope.kind.needs <= wireVersion }
-        let parts = ListParts(entries, limit: LaneItem.partBytes) { $0.key.wireSize + $0.entry.wireSize }
-        return parts.map { .presenceSet(version: local.version, isFirst: $0.isFirst, isLast: $0.isLast, $0.elements) }
+    }
+
+    /// Returns the items that carry this node's whole presence set, as it is now. They are created on demand.
+    ///
+    /// - Parameter wireVersion: the version of the wire format that the peer supports.
+    package func wholeSet(in wireVersion: UInt8) -> some Sequence<LaneItem> {
+        let (set, version) = (local.set, local.version)
+        // Subscriber counts come first, so that a topic is reported as occupied before its members join.
+        let passes = [true, false].map { (wantsCounts: Bool) in
+            set.entries(ofKinds: { ($0 == .subscribers) == wantsCounts && $0.needs <= wireVersion })
+        }
+        let parts = ListParts(passes.joined(), limit: LaneItem.partBytes) { $0.key.wireSize + $0.entry.wireSize }
+        return parts.lazy.map {
+            LaneItem.presenceSet(version: version, isFirst: $0.isFirst, isLast: $0.isLast, $0.elements)
+        }
     }
 
     /// Registers an event loop that wants to be notified when every reachable member has received all presence changes
@@ -98,22 +113,48 @@ package struct PresenceAnnouncements {
     }
 
     /// Handles one part of a peer's presence set, when the peer sends the whole set in several parts. After the last
-    /// part, the new set replaces this node's old copy.
+    /// part, the entries that the peer has not repeated are removed, in the same way as by ``drop(_:)``.
     package mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool,
         from peer: NodeID, topics: TopicLookup
     ) -> [PresenceShift] {
         let changes = peers[peer, default: PeerPresence()]
             .merge(entries, version: version, isFirst: isFirst, isLast: isLast)
-        return applyOrHold(changes, of: peer, topics: topics)
+        let shifts = applyOrHold(changes, of: peer, topics: topics)
+        return isLast ? shifts + startRemoval(of: peer) : shifts
     }
 
-    /// Removes all clients of a peer, because the peer is dead or has restarted.
+    /// Starts to remove all clients of a peer, because the peer is dead or has restarted. If there are many,
+    /// ``removeStale()`` removes the rest.
     package mutating func drop(_ peer: NodeID) -> [PresenceShift] {
-        guard let gone = peers[peer]?.set.sorted else { return [] }
+        peers[peer]?.drop()
+        return startRemoval(of: peer)
+    }
+
+    /// Removes the first stale entries of a peer. Responders and group members cannot wait for a later round, because
+    /// the event loops would keep sending them messages.
+    private mutating func startRemoval(of peer: NodeID) -> [PresenceShift] {
+        let receivers: [PresenceKey] = peers[peer]?.unmarkStaleReceivers() ?? []
+        let shifts = apply(receivers.map { PresenceChange.remove($0) }, of: peer)
+        return shifts + removeStale(of: peer)
+    }
+
+    /// Whether ``removeStale()`` has work to do.
+    package var hasStale: Bool { !stalePeers.isEmpty }
+
+    /// Removes the next entries that peers no longer have.
+    package mutating func removeStale() -> [PresenceShift] {
+        var shifts: [PresenceShift] = []
+        for peer in stalePeers.sorted() { shifts += removeStale(of: peer) }
+        return shifts
+    }
+
+    private mutating func removeStale(of peer: NodeID) -> [PresenceShift] {
+        guard let keys = peers[peer]?.unmarkStale(count: Self.removalsPerRound) else { return [] }
         // Remove the clients one by one, so that each reported change has the correct remaining count.
-        let shifts = apply(gone.map { .remove($0.key) }, of: peer)
-        peers[peer] = nil
+        let shifts = apply(keys.map { PresenceChange.remove($0) }, of: peer)
+        if peers[peer]?.hasStale == true { stalePeers.insert(peer) } else { stalePeers.remove(peer) }
+        if peers[peer]?.isGone == true { peers[peer] = nil }
         return shifts
     }
 
@@ -124,6 +165,8 @@ package struct PresenceAnnouncements {
         for change in changes {
             // Discard any older entry for this key that is still waiting to be applied.
             peers[peer]?.discardHeld(change.key)
+            // The client of a stale entry has left, even if a new one has the same key.
+            if peers[peer]?.unmarkIfStale(change.key) == true { shifts += apply([.remove(change.key)], of: peer) }
             switch change.standing(topics) {
             case .current: shifts += apply([change], of: peer)
             case .obsolete: shifts += apply([.remove(change.key)], of: peer)
@@ -246,13 +289,16 @@ package struct PresenceAnnouncements {
     /// The number of different users among a topic's members, across all nodes.
     package func userCount(in topic: TopicName) -> Int { users.count(in: topic) }
 
-    /// Returns the presence entries of all peers, each as a `joined` change. `isNewUser` is always false.
-    package var peerEntries: [PresenceShift] {
-        peers.sorted { $0.key < $1.key }.flatMap { node, peer in
-            peer.set.sorted.map {
-                PresenceShift(what: .joined, key: $0.key, entry: $0.entry, node: node, count: count(of: $0.key.scope))
+    /// The subscriber counts of all peers, each as a `joined` change.
+    package var peerSubscribers: [PresenceShift] {
+        var shifts: [PresenceShift] = []
+        for (node, peer) in peers.sorted(by: { $0.key < $1.key }) {
+            for (key, entry) in peer.set.entries(ofKinds: { $0 == .subscribers }) {
+                shifts.append(
+                    PresenceShift(what: .joined, key: key, entry: entry, node: node, count: count(of: key.scope)))
             }
         }
+        return shifts
     }
 
     /// How many entries this node holds: those of its own clients, and those of peers' clients.

@@ -1,8 +1,12 @@
+import DequeModule
 import Model
 
 /// The clients of one node that are present or typing.
-struct PresenceSet: Equatable {
-    private var scopes: [PresenceScope: [String: PresenceEntry]] = [:]
+struct PresenceSet {
+    typealias Element = (key: PresenceKey, entry: PresenceEntry)
+
+    /// The order of the scopes depends only on the order of the changes, which keeps simulations repeatable.
+    private var scopes = CompactDictionary<PresenceScope, [String: PresenceEntry]>()
     private(set) var count = 0
 
     /// Applies a change. Returns its effect and the affected entry; nil if nothing changed.
@@ -31,12 +35,27 @@ struct PresenceSet: Equatable {
 
     subscript(key: PresenceKey) -> PresenceEntry? { scopes[key.scope]?[key.connection] }
 
-    /// All entries, sorted by key.
-    var sorted: [(key: PresenceKey, entry: PresenceEntry)] {
-        let all: [(key: PresenceKey, entry: PresenceEntry)] = scopes.flatMap { scope, entries in
-            entries.map { (PresenceKey(scope.kind, in: scope.topic, connection: $0.key), $0.value) }
+    /// The entries of the kinds that `isWanted` accepts. The sequence reads one scope at a time.
+    func entries(ofKinds isWanted: @escaping (PresenceScope.Kind) -> Bool) -> some Sequence<Element> {
+        let wanted = scopes.lazy.filter { isWanted($0.key.kind) }
+        return wanted.flatMap { Self.sorted($0.value, of: $0.key) }
+    }
+
+    private static func sorted(_ entries: [String: PresenceEntry], of scope: PresenceScope) -> [Element] {
+        let sorted = entries.sorted { $0.key < $1.key }
+        return sorted.map { (key: PresenceKey(scope.kind, in: scope.topic, connection: $0.key), entry: $0.value) }
+    }
+
+    /// The sorted keys of one of the set's topics; empty if the set is empty.
+    var keysOfLastTopic: [PresenceKey] {
+        guard !scopes.isEmpty else { return [] }
+        let topic: TopicName = scopes.key(at: scopes.count - 1).topic
+        var keys: [PresenceKey] = []
+        for kind in PresenceScope.Kind.allCases {
+            let connections: [String] = entries(of: PresenceScope(kind: kind, topic: topic)).keys.sorted()
+            for connection in connections { keys.append(PresenceKey(kind, in: topic, connection: connection)) }
         }
-        return all.sorted(by: { $0.key < $1.key })
+        return keys
     }
 
     /// Returns the changes that remove the members and typing users of a topic.
@@ -50,15 +69,6 @@ struct PresenceSet: Equatable {
             }
             return old.keys.sorted().map { .remove(PresenceKey(kind, in: name, connection: $0)) }
         }
-    }
-
-    /// The changes that turn this set into another one.
-    func changes(to other: PresenceSet) -> [PresenceChange] {
-        let gone = sorted.filter { other[$0.key] == nil }.map { PresenceChange.remove($0.key) }
-        let changed = other.sorted.filter { self[$0.key] != $0.entry }.map { PresenceChange.set($0.key, $0.entry) }
-        // Subscriber counts come first, so that a topic is reported as occupied before its members join.
-        let counts = changed.filter { $0.key.scope.kind == .subscribers }
-        return gone + counts + changed.filter { $0.key.scope.kind != .subscribers }
     }
 }
 
@@ -89,12 +99,19 @@ struct LocalPresence {
 }
 
 /// This node's copy of a peer's presence set.
+///
+/// The set can have hundreds of thousands of entries, so it is never replaced or dropped in one step. New entries are
+/// applied as they arrive. Entries that the peer no longer has are marked as *stale*, and removed in rounds.
 struct PeerPresence {
     /// The version of the peer's set that this node has. It is 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
     private(set) var set = PresenceSet()
-    /// The parts received so far during a transfer of the whole set.
-    private var coming: PresenceSet?
+    /// The entries of `set` that wait for their removal.
+    private var stale = PresenceSet()
+    /// The rest of the topic whose stale entries are being removed.
+    private var nextStale = Deque<PresenceKey>()
+    /// While the peer sends its whole set, the entries of `set` that it has not repeated yet; otherwise nil.
+    private var unrepeated: PresenceSet?
     /// Presence entries that arrived too early, keyed by topic name. Each one depends on a change to its topic that
     /// this node has not received yet. When the change arrives, the entry moves to `set`.
     private var held: [TopicName: [PresenceKey: PresenceEntry]] = [:]
@@ -104,6 +121,8 @@ struct PeerPresence {
 
     /// The maximum number of presence entries in `set`. The same limit applies to `held`, which stores the entries that
     /// arrived too early. If the peer sends more entries, this node ignores them.
+    ///
+    /// Stale and unrepeated entries must not keep out the new ones, so up to this many of them do not count.
     static let entryLimit = 524_288
 
     /// Checks that `changes` can be applied: this copy of the peer's presence set must be at version `base`. If so,
@@ -117,23 +136,69 @@ struct PeerPresence {
 
     /// Applies one change. Returns nil if nothing changed.
     mutating func applyWithinLimit(_ change: PresenceChange) -> (what: PresenceEvent.What, entry: PresenceEntry)? {
-        if case .set(let key, _) = change, set.count >= Self.entryLimit, set[key] == nil { return nil }
+        let oldCount: Int = min(unrepeated?.count ?? stale.count, Self.entryLimit)
+        if case .set(let key, _) = change, set.count - oldCount >= Self.entryLimit, set[key] == nil { return nil }
         return set.apply(change)
     }
 
-    /// Handles one part of a node's full list of entries. After the last part, returns the changes that the caller must
-    /// apply.
+    /// Handles one part of the peer's whole set, and returns the changes that the caller must apply.
     mutating func merge(
-        _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool
+        _ entries: [PresenceSet.Element], version: UInt64, isFirst: Bool, isLast: Bool
     ) -> [PresenceChange] {
-        if isFirst { coming = PresenceSet() }
-        guard coming != nil else { return [] }
-        for (key, entry) in entries where coming!.count < Self.entryLimit { _ = coming!.apply(.set(key, entry)) }
-        guard isLast, let whole = coming else { return [] }
-        coming = nil
-        self.version = version
-        (held, heldCount, heldNames) = ([:], 0, [:])
-        return set.changes(to: whole)
+        if isFirst {
+            unrepeated = set
+            discardAllHeld()
+        }
+        guard unrepeated != nil else { return [] }
+        var (counts, others): ([PresenceChange], [PresenceChange]) = ([], [])
+        for (key, entry) in entries {
+            // A stale entry stays marked until the caller replaces it.
+            if stale[key] == nil { _ = unrepeated?.apply(.remove(key)) }
+            guard set[key] != entry || stale[key] != nil else { continue }
+            let change = PresenceChange.set(key, entry)
+            if key.scope.kind == .subscribers { counts.append(change) } else { others.append(change) }
+        }
+        if isLast, let rest = unrepeated { (stale, nextStale, unrepeated, self.version) = (rest, [], nil, version) }
+        // Subscriber counts come first, so that a topic is reported as occupied before its members join.
+        return counts + others
+    }
+
+    // MARK: Stale entries
+
+    var hasStale: Bool { stale.count > 0 }
+
+    /// Whether nothing is left of the peer's announcements.
+    var isGone: Bool { version == 0 && set.count == 0 && !hasStale && unrepeated == nil }
+
+    /// Marks all entries as stale, and ignores changes until the peer sends its whole set again.
+    mutating func drop() {
+        (version, stale, nextStale, unrepeated) = (0, set, [], nil)
+        discardAllHeld()
+    }
+
+    /// Unmarks up to `count` stale entries, and returns their sorted keys. The caller must remove the entries.
+    mutating func unmarkStale(count: Int) -> [PresenceKey] {
+        var keys: [PresenceKey] = []
+        while keys.count < count, hasStale {
+            if nextStale.isEmpty { nextStale = Deque(stale.keysOfLastTopic) }
+            if let key = nextStale.popFirst(), unmarkIfStale(key) { keys.append(key) }
+        }
+        if !hasStale { nextStale = [] }
+        return keys.sorted()
+    }
+
+    /// Like ``unmarkStale(count:)``, for all stale entries that the nodes route messages to.
+    mutating func unmarkStaleReceivers() -> [PresenceKey] {
+        let keys: [PresenceKey] = stale.entries(ofKinds: { $0.isReceiver }).map { $0.key }
+        for key in keys { _ = unmarkIfStale(key) }
+        return keys.sorted()
+    }
+
+    /// Returns whether an entry was stale. If so, the caller must remove it.
+    mutating func unmarkIfStale(_ key: PresenceKey) -> Bool {
+        guard hasStale, stale.apply(.remove(key)) != nil else { return false }
+        _ = unrepeated?.apply(.remove(key))
+        return true
     }
 
     // MARK: Entries that wait for a change to a topic
@@ -146,6 +211,8 @@ struct PeerPresence {
         if held[name] == nil { heldNames[TopicFingerprint(name)] = name }
         if held[name, default: [:]].updateValue(entry, forKey: key) == nil { heldCount += 1 }
     }
+
+    private mutating func discardAllHeld() { (held, heldCount, heldNames) = ([:], 0, [:]) }
 
     mutating func discardHeld(_ key: PresenceKey) {
         guard isHolding else { return }
@@ -165,4 +232,14 @@ struct PeerPresence {
 
     /// The held entries of a topic and of its dead-letter topic.
     func heldEntries(governedBy name: TopicName) -> [PresenceKey: PresenceEntry] { held[name] ?? [:] }
+}
+
+extension PresenceScope.Kind {
+    /// Whether the nodes send requests or the messages of a group to the entries of this kind.
+    fileprivate var isReceiver: Bool {
+        switch self {
+        case .responder, .groupMember, .sharingConsumer: true
+        case .member, .typing, .subscribers: false
+        }
+    }
 }

@@ -77,10 +77,7 @@ extension Replication {
     /// Queues this node's pending announcements, such as presence changes, for a peer. If the queue is full, presence
     /// changes are left for later.
     private mutating func addAnnouncements(to index: LaneIndex) {
-        if lanes[index].acceptsItems(settings) {
-            let changes = lanes[index].told.drainPresenceChanges(presence, in: lanes[index].version)
-            lanes[index].append(changes)
-        }
+        if lanes[index].acceptsItems(settings) { lanes[index].queuePresence(presence) }
         guard lanes[index].told.isPending else { return }
         let items = lanes[index].told.drainItems(
             for: lanes[index].peer, vector: syncedRecords.vector, subscribers: subscribers.local)

@@ -32,6 +32,7 @@ package struct Replication {
     private(set) var departed: Set<NodeID> = []
     private var watch = LaneWatch()
     private var lastAdvance = MonotonicTime.zero
+    private var lastPresenceRemoval = MonotonicTime.zero
     /// When the periodic tasks last ran after a long pause.
     private var lastResume = MonotonicTime.zero
     private var fence = StallFence()
@@ -298,6 +299,10 @@ package struct Replication {
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
             advanceInterest(on: index, in: &turn)
         }
+        if nextPresenceRemoval <= turn.now {
+            lastPresenceRemoval = turn.now
+            report(presence.removeStale(), in: &turn)
+        }
         // The caller may have woken up only for a short task, such as sending a delayed acknowledgement. If the
         // periodic tasks below are not due yet, skip them.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
@@ -421,15 +426,21 @@ package struct Replication {
     /// Returns the time at which the caller must next call ``advance(in:)``. Calling other methods does not replace
     /// that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        hasLanes ? min(nextPeriodicTasks, nextShortTask) : .distantFuture
+        hasLanes ? min(nextPeriodicTasks, nextShortTask) : nextPresenceRemoval
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }
 
-    /// When the next short task is due on any lane (replication connection). A short task either sends a delayed
-    /// acknowledgement, or continues the search for topics that match a peer's wildcards.
+    /// When the next short task is due. A short task sends a delayed acknowledgement, continues the search for topics
+    /// that match a peer's wildcards, or removes presence entries that a peer no longer has.
     private var nextShortTask: MonotonicTime {
-        lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan) }
+        lanes.indices.reduce(nextPresenceRemoval) {
+            min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan)
+        }
+    }
+
+    private var nextPresenceRemoval: MonotonicTime {
+        presence.hasStale ? lastPresenceRemoval + settings.presenceRemovalInterval : .distantFuture
     }
 
     /// Whether there is a lane (a replication connection) to any peer.

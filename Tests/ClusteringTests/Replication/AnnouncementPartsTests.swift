@@ -130,7 +130,9 @@ struct PresenceAnnouncementsTests {
     private func tell(
         _ receiver: inout PresenceAnnouncements, _ sender: PresenceAnnouncements, of node: NodeID
     ) -> [PresenceShift] {
-        sender.items(after: receiver.version(of: node), in: WireVersions.spoken.highest).flatMap { item in
+        let wireVersion: UInt8 = WireVersions.spoken.highest
+        let changes: [LaneItem]? = sender.changes(after: receiver.version(of: node), in: wireVersion)
+        return (changes ?? Array(sender.wholeSet(in: wireVersion))).flatMap { item -> [PresenceShift] in
             switch item {
             case .presence(let base, let changes):
                 return receiver.merge(changes, base: base, from: node, topics: noTopics)

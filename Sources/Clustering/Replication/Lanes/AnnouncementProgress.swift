@@ -32,6 +32,10 @@ package struct AnnouncementProgress {
         var sent: UInt64 = 0
         /// The version that the peer has received.
         var received: UInt64 = 0
+        /// The number of the frame that carries the end of the latest whole list; nil until that frame is sent.
+        var listFrame: UInt64?
+        /// Whether another whole list must follow the one that is queued.
+        var owesList = false
         var lastReset: MonotonicTime?
     }
 
@@ -90,7 +94,9 @@ package struct AnnouncementProgress {
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
     ) {
-        if theirs == 0, presence.told > 0, presence.lastReset.map({ now - $0 >= interval }) ?? true {
+        if theirs == 0, presence.listFrame.map(window.isReceived) ?? false,
+            presence.lastReset.map({ now - $0 >= interval }) ?? true
+        {
             presence = Presence(sent: presence.sent, lastReset: now)
         }
         if interest == 0, interestFrame.map(window.isReceived) ?? false,
@@ -111,15 +117,27 @@ package struct AnnouncementProgress {
 
     // MARK: Sending
 
-    /// Removes and returns the presence changes that were not sent to the peer yet.
+    /// Queues the presence changes that were not sent to the peer yet, or the whole list if the peer needs it.
     ///
     /// - Parameter version: the version of the wire format that the peer supports.
-    package mutating func drainPresenceChanges(_ announcements: PresenceAnnouncements, in version: UInt8) -> [LaneItem]
-    {
-        guard version >= WireVersions.presence, presence.told < announcements.version else { return [] }
-        defer { presence.told = announcements.version }
-        return announcements.items(after: presence.told, in: version)
+    package mutating func queuePresence(
+        _ announcements: PresenceAnnouncements, in version: UInt8, to queue: inout ItemQueue
+    ) {
+        guard version >= WireVersions.presence, presence.told < announcements.version else { return }
+        if let changes = announcements.changes(after: presence.told, in: version) {
+            queue.append(changes)
+        } else {
+            // A queued list holds a copy of the presence set, so let the previous list leave first.
+            presence.owesList = presence.told > 0 && presence.listFrame == nil
+            guard !presence.owesList else { return }
+            queue.append(list: announcements.wholeSet(in: version))
+            presence.listFrame = nil
+        }
+        presence.told = announcements.version
     }
+
+    /// Whether presence changes could not be queued yet. Newer records must not overtake them.
+    package var owesPresence: Bool { presence.owesList }
 
     /// Returns the updates that this node still has to send to the peer, and clears them. They say how far this node
     /// has synced its logs, and how many subscribers it has.
@@ -151,6 +169,7 @@ package struct AnnouncementProgress {
     /// Notes that an item was added to a frame.
     package mutating func sent(_ item: LaneItem, in frame: UInt64) {
         if let version = item.presenceThrough { presence.sent = version }
+        if case .presenceSet(_, _, true, _) = item { presence.listFrame = frame }
         if case .interest = item { interestFrame = frame }
     }
 

@@ -13,7 +13,7 @@ struct Lane {
     var inbound = ReceiveWindow()
     /// The queued control messages: the session start, requests for records, and replies. They are sent before any
     /// records.
-    private(set) var control: [LaneItem] = []
+    private var control = ItemQueue()
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
     var reads = PeerReads()
@@ -176,8 +176,11 @@ struct Lane {
     // MARK: Sending
 
     /// Queues control items. The lane sends them before any records.
-    mutating func append(_ items: [LaneItem]) {
-        if !items.isEmpty { control += items }
+    mutating func append(_ items: [LaneItem]) { control.append(items) }
+
+    /// Queues what the peer lacks of this node's presence.
+    mutating func queuePresence(_ announcements: PresenceAnnouncements) {
+        told.queuePresence(announcements, in: version, to: &control)
     }
 
     /// Queues a control item. The lane sends control items first, and records afterwards.
@@ -186,7 +189,7 @@ struct Lane {
     /// Queues the control messages that start a session with the peer, unless they are already queued.
     mutating func append(start vector: VersionVector, epoch: Epoch) {
         guard !control.contains(where: \.isStart) else { return }
-        control += LaneItem.start(vector, epoch: epoch, to: peer)
+        control.append(LaneItem.start(vector, epoch: epoch, to: peer))
     }
 
     /// Whether the queue of outgoing control messages has room. While the queue is full:
@@ -208,14 +211,12 @@ struct Lane {
     /// 3. data that was read from the log or a ring buffer
     /// 4. this node's newest records
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords) {
-        var taken = 0
-        for item in control {
-            guard !body.isFull else { break }
+        while !body.isFull, let item = control.first {
             body.append(item)
             told.sent(item, in: window.nextSequence)
-            taken += 1
+            control.removeFirst()
         }
-        if taken > 0 { control.removeFirst(taken) }
+        if told.owesPresence, !body.isEmpty { return }
         corrections.fill(&body, frame: window.nextSequence)
         while let part = ownInterest.moveNext(into: &body, of: window) { told.sent(part, in: window.nextSequence) }
         // A frame is normally filled with peer messages first, and then with log records. But if peer messages filled
