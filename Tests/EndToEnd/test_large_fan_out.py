@@ -145,3 +145,22 @@ def test_consumers_with_more_formats_than_the_cache_holds_wait_for_their_turn(tm
             assert [len(next_text(stream)) > len(LARGE) for _ in range(2)] == [True, False]
         # One step encodes at most 34 bodies. The few formats that it has left out then fit into the cache.
         assert node.metric("roost_event_encodings_total") < 50
+
+
+def test_a_large_message_is_encoded_once_for_all_compression_windows(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    deflate = "Sec-WebSocket-Extensions: permessage-deflate"
+    with Cluster(1) as cluster, contextlib.ExitStack() as stack:
+        node, streams = cluster[0], []
+        node.call("POST", "/api/v1/topics", {"name": "large"})
+        for offer in [], [deflate], [f"{deflate}; server_max_window_bits=9"]:
+            wire, stream = raw(node, "/live", *offer)
+            stack.enter_context(wire)
+            streams.append(stack.enter_context(stream))
+            send(wire, id=1, method="subscribe", attributes={"topicName": "large"})
+            while json.loads(next_text(stream)).get("id") != 1:
+                pass
+        stack.enter_context(contextlib.closing(Wire(node))).say("publish", topicName="large", message=LARGE)
+        for stream in streams:
+            assert json.loads(next_text(stream))["data"] == LARGE
+        assert node.metric("roost_event_encodings_total") == 1

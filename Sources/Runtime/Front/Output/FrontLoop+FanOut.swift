@@ -14,8 +14,9 @@ extension FrontLoop {
     func fanOut(_ item: Sequenced, to list: ListID) {
         guard let members = hub.members(of: list) else { return }
         let batch = batch(for: members, of: list)
+        var texts: [EventEncoding: [UInt8]] = [:]
         for form in members.formsInUse {
-            var event = encoder.encode(item, in: form, counting: &counters)
+            var event = encoder.encode(item, in: form, reusing: &texts, counting: &counters)
             if item.isLarge, let bytes = event.bytes { bufferGuard?.countSharedCopy(bytes) }
             if let batch, let bytes = event.bytes, encoder.isBatched(form) {
                 batch.append(bytes, in: form)

@@ -58,13 +58,22 @@ final class MessageEncoder {
 
     /// Encodes a message for all subscribers that use the given output format. Reuses the bytes if another event loop
     /// has just encoded the message in the same way.
-    func encode(_ item: Sequenced, in form: WireForm.Index, counting counters: inout FrontCounters) -> SharedEvent {
+    ///
+    /// - Parameter texts: the uncompressed encodings of this message. A large message is kept there, so that it is not
+    ///   encoded again for each compression window.
+    func encode(
+        _ item: Sequenced, in form: WireForm.Index, reusing texts: inout [EventEncoding: [UInt8]],
+        counting counters: inout FrontCounters
+    ) -> SharedEvent {
         let bytes: WireBytes?
         switch forms[Int(form)] {
         case .frame(let encoding, let window):
             bytes = exchange.bytes(of: item.sequence, in: .frame(encoding, window: window)) {
-                counters[.encodings] += 1
-                return compressor.frame(encoding.opcode, encoding.encode(item), window: window, counting: &counters)
+                let known: [UInt8]? = texts[encoding]
+                if known == nil { counters[.encodings] += 1 }
+                let text: [UInt8] = known ?? encoding.encode(item)
+                if item.isLarge { texts[encoding] = text }
+                return compressor.frame(encoding.opcode, text, window: window, counting: &counters)
             }
         case .unframed(let encoding), .stream(let encoding):
             bytes = exchange.bytes(of: item.sequence, in: .unframed(encoding)) {
