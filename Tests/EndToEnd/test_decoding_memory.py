@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from centrifuge.protocol.client_pb2 import Command
+from websockets.exceptions import ConnectionClosed
 
 from bystanders import MEBIBYTE, memory
 from cluster import LIMIT, Cluster
@@ -46,3 +47,20 @@ def test_a_centrifugo_filter_with_many_unknown_fields():
             assert b'"cmp" must be' in socket.recv(LIMIT)
 
         assert peak_growth(cluster[0], exchange, 63) < 14 * MEBIBYTE
+
+
+def test_a_centrifugo_frame_with_many_channels():
+    # The tags mean: 0x22 connect, 0x1A one of its channels.
+    command = sized(b"\x08\x02\x22" + sized(b"\x1a\x00" * 9_999))
+    with Cluster(1) as cluster:
+
+        def exchange(count):
+            with connect(cluster[0].url + "/connection/websocket?format=protobuf", compression=None) as socket:
+                socket.send(sized(Command(id=1, connect={}).SerializeToString()))
+                socket.recv(LIMIT)
+                socket.send(command * count)
+                with pytest.raises(ConnectionClosed):
+                    while True:
+                        socket.recv(LIMIT)
+
+        assert peak_growth(cluster[0], exchange, 48) < 20 * MEBIBYTE

@@ -154,13 +154,14 @@ struct CentrifugoBacklog {
     /// to run.
     private var released: Deque<TopicName> = []
 
-    /// The limits for the number and total size of waiting commands. A client that exceeds either limit is
+    /// The limits for the number, total size and memory of waiting commands. A client that exceeds one of them is
     /// disconnected.
     private static let countLimit = 2 * CentrifugoFormat.commandLimit
     private static let byteLimit = 2 << 20
+    private static let memoryLimit = 6 << 20
 
     mutating func append(_ command: CentrifugoCommand, waitingFor topic: TopicName?) throws(CentrifugoError) {
-        guard count < Self.countLimit, bytes < Self.byteLimit else {
+        guard count < Self.countLimit, bytes < Self.byteLimit, memorySize < Self.memoryLimit else {
             throw CentrifugoError(.tooManyCommands, "wait for the replies to \"connect\" and \"subscribe\"")
         }
         commands[topic, default: []].append(command)

@@ -13,6 +13,8 @@ enum CentrifugoFormat: UInt8 {
 
     /// The maximum number of commands in a frame.
     static let commandLimit = 1_024
+    /// How much more memory the decoded commands of a frame may take than the frame itself, in bytes.
+    private static let growthLimit = 4 << 20
 
     var encoding: EventEncoding {
         EventEncoding(id: rawValue, isBinary: self == .protobuf) { item in
@@ -57,9 +59,15 @@ enum CentrifugoFormat: UInt8 {
         guard (1...Self.commandLimit).contains(parts.count) else {
             throw .invalidMessage("a frame must have 1 to \(Self.commandLimit) commands")
         }
+        var growth = 0
         return try parts.map { part throws(Refusal) in
             let reader = try self == .protobuf ? CentrifugoReader(protobuf: part) : CentrifugoReader(json: Array(part))
-            return try CentrifugoCommand(reader, size: part.count)
+            let command = try CentrifugoCommand(reader, size: part.count)
+            growth += command.memorySize - command.size
+            guard growth <= Self.growthLimit else {
+                throw Refusal.invalidMessage("the frame lists too many channels or filter values; send smaller frames")
+            }
+            return command
         }
     }
 }
