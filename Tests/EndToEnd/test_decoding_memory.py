@@ -64,3 +64,16 @@ def test_a_centrifugo_frame_with_many_channels():
                         socket.recv(LIMIT)
 
         assert peak_growth(cluster[0], exchange, 48) < 20 * MEBIBYTE
+
+
+def test_a_graphql_request_with_many_unused_variables():
+    with Cluster(1) as cluster:
+
+        def exchange(count):
+            variables = ",".join(f'"{number:x}":0' for number in range(count))
+            body = '{"query":"{ __typename }","variables":{%s}}' % variables
+            _, answer = cluster[0].call("POST", "/graphql", body.encode())
+            assert ("at most 10000 members" in str(answer)) == (count > 10_000), answer
+
+        assert peak_growth(cluster[0], exchange, 105_000) < 12 * MEBIBYTE
+        exchange(10_000)

@@ -33,6 +33,9 @@ struct GraphQLRequest: Sendable {
         }
         if let given = fields[2], !given.isNull {
             guard given.kind == .object else { throw GraphQLError("\"variables\" must be an object") }
+            guard given.memberCount <= GraphQLLimits.variables else {
+                throw GraphQLError("\"variables\" may have at most \(GraphQLLimits.variables) members")
+            }
             do throws(JSONError) { try given.requireUniqueKeys() } catch { throw GraphQLError(error.description) }
             variables = given
         } else {

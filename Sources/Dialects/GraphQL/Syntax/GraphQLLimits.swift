@@ -30,6 +30,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum number of nested lists in a variable's type. Coercion wraps a single value in one list per level, so
     /// a deep type multiplies the memory of every item.
     static let listDepth = 2
+    /// The maximum number of variables that a request gives values for, including those that it does not use.
+    static let variables = 10_000
     /// The maximum total number of list items in a request's variables, not counting lists inside `JSON` values.
     static let listItems = 100_000
     /// The maximum number of fields and fragments in a subscription. The limit is low, because the node processes all
