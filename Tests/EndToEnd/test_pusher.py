@@ -6,6 +6,7 @@ import queue
 import subprocess
 from contextlib import ExitStack
 from functools import partial
+from socket import create_server
 
 import nacl.secret
 import pysher
@@ -16,7 +17,7 @@ from pusher.http import Request
 from websockets.exceptions import InvalidStatus
 
 from certificates import Authority, needs_openssl
-from cluster import BINARY, LIMIT, Cluster, eventually
+from cluster import BINARY, LIMIT, Cluster, eventually, free_port
 from live import Refused, connect, live
 from loop_probes import loop_cpu_seconds, probed_loops
 from pusher_clients import IDS, SUCCEEDED, Receiver, Socket, closing_code, server
@@ -467,3 +468,17 @@ def test_https_webhooks_need_a_trusted_certificate(tmp_path, client):
             assert hooks.events(channel)[1].items() >= {("event", "client-x"), ("data", "[1]"), ("socket_id", socket.id)}
             assert node.stop() == 0
             assert closing_code(socket.socket) == 4200
+
+
+def test_an_endless_response_header_does_not_fill_the_memory(tmp_path, client):
+    with create_server(("127.0.0.1", free_port())) as receiver:
+        receiver.settimeout(LIMIT)
+        url = f"http://127.0.0.1:{receiver.getsockname()[1]}/"
+        with Cluster(1, *webhook_flags(tmp_path, shop={"url": url}), token=ADMIN) as (node,):
+            client(node).subscribe("a")
+            with receiver.accept()[0] as response, pytest.raises(ConnectionError):
+                response.sendall(b"HTTP/1.1 200 OK\r\na:")
+                # This is more than the sockets' buffers hold.
+                for _ in range(64):
+                    response.sendall(b" " * (1 << 20))
+            eventually("a failure", lambda: node.metric("roost_webhook_failures_total"))

@@ -13,15 +13,19 @@ struct WebhookClient: Sendable {
 
     /// The timeout for connecting. The same timeout then applies to receiving the response headers.
     private static let timeout = TimeAmount.seconds(10)
+    /// How many bytes may arrive before the end of the response headers.
+    private static let headerLimit = 128 * 1_024
 
     enum Failure: Error, CustomStringConvertible {
         case status(UInt)
         case unanswered
+        case oversized
 
         var description: String {
             switch self {
             case .status(let code): "the response had the status \(code) instead of 2xx"
             case .unanswered: "the connection closed or timed out without a response"
+            case .oversized: "the response headers have more than \(WebhookClient.headerLimit) bytes"
             }
         }
     }
@@ -62,6 +66,7 @@ struct WebhookClient: Sendable {
             let isAddress = (try? SocketAddress(ipAddress: host, port: 0)) != nil
             try pipeline.addHandler(try NIOSSLClientHandler(context: security, serverHostname: isAddress ? nil : host))
         }
+        try pipeline.addHandler(SizeLimit(outcome))
         try pipeline.addHTTPClientHandlers()
         try pipeline.addHandler(StatusReader(outcome))
         let hasDefaultPort = target.address.port == (target.isSecure ? 443 : 80)
@@ -76,6 +81,23 @@ struct WebhookClient: Sendable {
         ]
         for part in parts { pipeline.write(NIOAny(part), promise: nil) }
         pipeline.flush()
+    }
+
+    /// Fails a promise that is still open after `headerLimit` bytes. NIO's own limit ignores the spaces before the
+    /// value of a header, and keeps them all in memory.
+    private final class SizeLimit: ChannelInboundHandler {
+        typealias InboundIn = ByteBuffer
+
+        private let outcome: EventLoopPromise<Void>
+        private var receivedBytes = 0
+
+        init(_ outcome: EventLoopPromise<Void>) { self.outcome = outcome }
+
+        func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+            receivedBytes += unwrapInboundIn(data).readableBytes
+            context.fireChannelRead(data)
+            if receivedBytes > WebhookClient.headerLimit { outcome.fail(Failure.oversized) }
+        }
     }
 
     /// Completes a promise with the status of the response, and ignores its body.
