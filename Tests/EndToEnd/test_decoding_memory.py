@@ -1,6 +1,7 @@
 """A request of one megabyte must not take dozens of megabytes while the node decodes it."""
 
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 from centrifuge.protocol.client_pb2 import Command
@@ -77,3 +78,19 @@ def test_a_graphql_request_with_many_unused_variables():
 
         assert peak_growth(cluster[0], exchange, 105_000) < 12 * MEBIBYTE
         exchange(10_000)
+
+
+def test_a_long_list_of_schedules():
+    # JSON needs six bytes for each of these characters.
+    schedule = {"name": "a", "cron": "@yearly", "query": {"sql": "SELECT '%s'" % ("\x01" * 15_000)}}
+    with Cluster(1) as cluster:
+        for _ in range(300):
+            assert cluster[0].call("POST", "/api/v1/schedules", schedule)[0] == 201
+
+        def exchange(count):
+            if count > 2:
+                assert len(cluster[0].get("/api/v1/schedules")["data"]["schedules"]) == count
+
+        assert peak_growth(cluster[0], exchange, 300) < 16 * MEBIBYTE
+        with urlopen(Request(f"http://{cluster[0].front}/api/v1/schedules", method="HEAD"), timeout=LIMIT) as head:
+            assert int(head.headers["Content-Length"]) > 300 * 6 * 15_000

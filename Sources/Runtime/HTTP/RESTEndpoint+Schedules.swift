@@ -9,21 +9,13 @@ import Model
 extension RESTEndpoint {
     func listSchedules(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
-        var visible: [(Schedule, Bool)] = []
+        var visible: [(schedule: Schedule, showsContent: Bool)] = []
         for schedule in try await visibleSchedules(among: services.schedules(), request, context) {
             let showsContent = await isContentReadable(of: schedule, by: principal, context)
             visible.append((schedule, showsContent))
         }
-        return .success { writer in
-            writer.beginObject()
-            writer.key("schedules")
-            writer.beginArray()
-            for (schedule, showsContent) in visible {
-                writer.schedule(schedule, showsContent: showsContent, at: settings.clock().wall)
-            }
-            writer.endArray()
-            writer.endObject()
-        }
+        let list = ScheduleList(schedules: visible, now: settings.clock().wall)
+        return Response(status: .ok, headers: [.contentType: "application/json"], body: list.makeBody())
     }
 
     func schedule(_ request: Request, _ context: RoostContext) async throws -> Response {
