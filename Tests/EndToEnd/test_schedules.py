@@ -576,3 +576,10 @@ def test_a_schedule_follows_a_recreated_public_topic_only_while_authentication_i
         node.flags += auth_flags(tmp_path)
         node.start()
         assert next_run(node).get("code") == "INVALID_MESSAGE"
+
+
+@pytest.mark.parametrize("field", ["event", "key"])
+def test_a_schedule_is_refused_if_its_message_would_be(node, topic, field):
+    publish = {"topic": topic, "message": 1, field: "x" * 256}
+    status, answer = node.call("POST", "/api/v1/schedules", {"name": "a", "cron": "@yearly", "publish": publish})
+    assert status == 400 and f'"{field}" has 256 bytes; at most 255' in answer["error"]["message"]

@@ -63,13 +63,22 @@ enum ScheduleReading {
             }
             return .publish(
                 topic: try RequestReading.topicName(topic), payload: Array(message.bytes),
-                event: try RequestReading.string(view, "event") ?? "new-message",
-                key: try RequestReading.string(view, "key"))
+                event: try label(view, "event") ?? "new-message", key: try label(view, "key"))
         case (nil, nil):
             throw .invalidMessage(
                 "\"query\" and \"publish\" are missing; give {\"sql\": …} or {\"topic\": …, \"message\": …}")
         case (_?, _?): throw .invalidMessage("give \"query\" or \"publish\", not both")
         }
+    }
+
+    /// Reads an event name or a key. Refuses one that is too long for a message, because every run would fail.
+    private static func label(_ publish: JSONView, _ field: String) throws(Refusal) -> String? {
+        guard let text = try RequestReading.string(publish, field) else { return nil }
+        let limit: Int = ShardSettings().textBytes
+        guard text.utf8.count <= limit else {
+            throw .invalidMessage("\"\(field)\" has \(text.utf8.count) bytes; at most \(limit) are allowed")
+        }
+        return text
     }
 
     private static func readers(_ body: JSONView) throws(Refusal) -> RowReaders? {
