@@ -2,6 +2,7 @@
 
 import json
 import unicodedata
+from contextlib import closing
 from urllib.parse import quote
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from cluster import Cluster, eventually
 from live import LIMIT, Refused, connect, live
 from tokens import auth_flags, token
+from wire import Wire
 
 
 def rows_of(node, table, token=None):
@@ -360,3 +362,23 @@ def test_only_live_subscribers_get_the_last_value_of_a_deleted_row(three, connec
         reader = connect_client(node)
         deletions = [each["data"]["attributes"] for each in reader.history(topic) if each["event"] == "delete"]
         assert deletions == [{}]
+
+
+def test_a_slow_subscriber_does_not_keep_old_versions_of_rows_for_new_readers(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as (node,), live(node) as writer, closing(Wire(node, buffer=4_096)) as slow:
+        writer.create("t", kind="table")
+        slow.say("subscribe", id=1, topicName="t")
+        slow.answer(1)
+        while not node.metric("roost_slow_consumers_total"):
+            writer.publish("t", "x" * 200_000, key="filler")
+        # A page of the log ends with these rows, so the later ones could come from the slow subscriber's buffer.
+        for key in "ab":
+            writer.publish("t", "x" * 200_000, key=key)
+        for key, value in [("deleted", "secret"), ("deleted", None), ("changed", "secret"), ("changed", "last")]:
+            writer.publish("t", value, key=key, ack="stored")
+        # This reader stands for a user who was given access after the changes.
+        with live(node) as reader:
+            reader.subscribe("t", since="beginning")
+            while '"last"' not in (text := json.dumps(reader.event())):
+                assert "secret" not in text

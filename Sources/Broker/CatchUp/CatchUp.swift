@@ -58,7 +58,7 @@ package final class CatchUp {
         }
         // Deliver the recent messages from memory only if they all fit into one round of work. They may not fit if the
         // subscriber has large message filters (selectors). The subscriber then reads small pages from the log instead.
-        guard let recent = state.recent.after(reading.after),
+        guard reading.after >= reading.bufferedAfter, let recent = state.recent.after(reading.after),
             recent.count <= messagesPerRound(sessionIndex, topic)
         else { return false }
         if monitoring.isTracing { monitoring.trace(recent, fromLogTo: sessionIndex, topic, &turn) }
@@ -349,7 +349,7 @@ package final class CatchUp {
     private func replayCost(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Int {
         guard !context.sessions[sessionIndex].isCongested, let reading = feeds.reader(sessionIndex, topic),
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
-            let recent = state.recent.after(reading.after)
+            reading.after >= reading.bufferedAfter, let recent = state.recent.after(reading.after)
         else { return 0 }
         // Estimate the cost of replaying the missed messages. If there are too many for one round, the feed will not
         // replay them at all, so count only one message.

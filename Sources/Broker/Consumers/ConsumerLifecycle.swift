@@ -211,6 +211,7 @@ final class ConsumerLifecycle {
         guard user.elementsEqual(context.sessions[sessionIndex].principal.user.utf8) else {
             return evict(consumer, &turn)
         }
+        consumer.reader.rightsChangedAfter = context.topics.deliveredThrough
         // New rights must reach the groups even if the queues are full. So stop a client that keeps changing them.
         let principal = context.sessions[sessionIndex].principal
         if !consumer.subscriptions.memberships.isEmpty, consumer.reportedPrincipal?.hasRights(of: principal) == false {

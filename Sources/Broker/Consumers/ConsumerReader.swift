@@ -20,6 +20,8 @@ package struct ConsumerReader {
         /// The generation of the topic whose catch-up buffer this reader uses; nil if it uses none. The generation
         /// distinguishes the topic from a later topic with the same name.
         var bufferedGeneration: UInt32?
+        /// Messages up to this local sequence number must come from the log, not from the ``CatchUpBuffer``.
+        var bufferedAfter: UInt64 = 0
 
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
     }
@@ -36,6 +38,8 @@ package struct ConsumerReader {
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
+    /// This node's local sequence number when the consumer's rights last changed.
+    var rightsChangedAfter: UInt64 = 0
     /// Whether the reader stores a cursor for every topic. If false, it stores cursors only for topics with a backlog.
     /// Only a consumer whose state is saved needs all cursors.
     private let keepsCursors: Bool
@@ -139,8 +143,9 @@ package struct ConsumerReader {
         let (backlog, cursor) = (backlogs[existing: name], cursors[name] ?? Cursor())
         var rest: [Sequenced] = []
         if backlog.after < topics[topic].lastSequence, !topics[topic].isCovered(by: cursor) {
-            guard backlog.isBuffered(in: topics[topic]), let recent = topics[topic].recent.after(backlog.after),
-                recent.count <= ConsumerLimits.readAhead
+            guard backlog.isBuffered(in: topics[topic]),
+                backlog.after >= max(backlog.bufferedAfter, rightsChangedAfter),
+                let recent = topics[topic].recent.after(backlog.after), recent.count <= ConsumerLimits.readAhead
             else { return nil }
             rest = recent.filter { item in
                 item.record.message.map { $0.offset > cursor[item.record.partition(of: $0)] } ?? false
@@ -159,7 +164,10 @@ package struct ConsumerReader {
     /// so that the topics take turns.
     mutating func nextPage(of topic: TopicIndex, _ topics: inout Topics) -> TopicRead.Mode {
         let name = topics[topic].name
-        if !backlogs[existing: name].isBuffered(in: topics[topic]) { topics.addReader(of: topic) }
+        if !backlogs[existing: name].isBuffered(in: topics[topic]) {
+            topics.addReader(of: topic)
+            backlogs[existing: name].bufferedAfter = topics.deliveredThrough
+        }
         backlogs[existing: name].bufferedGeneration = topics[topic].definition.generation
         turns.remove(name)
         turns.append(name)

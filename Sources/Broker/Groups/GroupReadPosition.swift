@@ -7,6 +7,8 @@ package struct GroupReadPosition {
     package private(set) var readThrough: Cursor
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     package private(set) var after: UInt64 = 0
+    /// Messages up to this local sequence number must come from the log, not from the ``CatchUpBuffer``.
+    private var bufferedAfter: UInt64 = 0
     /// Whether the group takes new messages as they arrive. If false, it is catching up from the log.
     package private(set) var isCaughtUp = true
     private var read: ReadID?
@@ -31,11 +33,15 @@ package struct GroupReadPosition {
     /// Whether the group is behind, and no read is running.
     package var needsRead: Bool { !isCaughtUp && read == nil }
 
+    /// Whether the group may take its unread messages from the ``CatchUpBuffer``.
+    var mayUseBuffer: Bool { after >= bufferedAfter }
+
     /// Stops following the live stream. The group reads the next messages from the log.
     package mutating func fallBehind(after sequence: UInt64, _ topics: inout Topics) {
         guard let index = topics.index(of: topic) else { return }
         isCaughtUp = false
         after = sequence
+        bufferedAfter = topics.deliveredThrough
         topics.addReader(of: index)
     }
 

@@ -222,7 +222,7 @@ package struct QueueGroups {
             let allowed = allowance(of: key)
             // Take the unread messages from the in-memory buffer `recent`. Read them from the log instead if the buffer
             // no longer has them all, or if the group's allowance was reduced and they do not fit.
-            guard let recent = state.recent.after(dispatcher.position.after),
+            guard dispatcher.position.mayUseBuffer, let recent = state.recent.after(dispatcher.position.after),
                 !allowed.isReduced || recent.count <= allowed.waiting
             else {
                 guard let id = beginRead(for: key, &turn) else { return }

@@ -90,7 +90,10 @@ package final class Feeds {
             if context.sessions[sessionIndex].root != nil { listedBranches[topic].append(connection) }
             turn.emit(.join(context.topics.addToList(of: topic), connection))
         case .selective: context.topics[topic].selective.append(connection)
-        case .reading: context.topics.addReader(of: topic)
+        case .reading:
+            context.topics.addReader(of: topic)
+            let newest: UInt64 = context.topics.deliveredThrough
+            edit(sessionIndex, topic) { $0.bufferedAfter = newest }
         }
     }
 

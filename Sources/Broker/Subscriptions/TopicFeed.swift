@@ -42,6 +42,8 @@ struct TopicFeed {
         var after: UInt64
         /// Messages up to this local sequence number belong to the initial snapshot; 0 if there is none.
         var snapshotThrough: UInt64 = 0
+        /// Messages up to this local sequence number must come from the log, not from the ``CatchUpBuffer``.
+        var bufferedAfter: UInt64 = 0
         /// Whether messages must wait until the client has been sent the reply to its subscribe request.
         var isHeld = false
         /// The read of the log that is in progress; nil if there is none.

@@ -59,6 +59,8 @@ final class TopicUpdater {
             let before = context.topics[ifKnown: topic]?.definition
         else { return }
         context.topics.redefine(topic, as: definition)
+        // A stalled reader may have been locked out while the buffered messages arrived.
+        context.topics[topic].dropRecent()
         if before.kind != definition.kind || before.owner != definition.owner {
             rowDeletions.tableEnded(definition.name, &turn)
         }
@@ -80,6 +82,7 @@ final class TopicUpdater {
     /// Applies a topic's permissions to its dead-letter topic, which can reach this node before the topic does.
     private func updateDeadLetterReaders(of source: TopicName, _ turn: inout Turn) {
         guard let name = source.deadLetters, let letters = context.topics.index(of: name) else { return }
+        context.topics[letters].dropRecent()
         consumerHandler.updateConsumers(of: letters, isNew: false, &turn)
         checkReaders(of: letters, &turn)
         joinFollowersOfWildcards(letters, isNew: false, &turn)
