@@ -181,7 +181,7 @@ package final class FrontPort: MailboxReader {
         guard memory.allows(requestBytes + earlierBytes) else { return commands.map { _ in HandlerGuard.refusal } }
         let replies: [Reply] = await withCheckedContinuation { continuation in
             eventLoop.execute { [loop] in
-                guard let loop = loop.value else {
+                guard let loop = loop.value, !loop.isStopping else {
                     return continuation.resume(returning: commands.map { _ in .refused(.draining) })
                 }
                 loop.perform(

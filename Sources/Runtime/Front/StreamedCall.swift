@@ -4,7 +4,7 @@ import Synchronization
 
 /// Lets an HTTP endpoint run a broker command that has several replies. The first reply arrives automatically. Call
 /// ``more()`` for each further reply.
-final class StreamedCall: Sendable {
+package final class StreamedCall: Sendable {
     /// The replies. The stream holds at most one unread reply at a time.
     private let replies: AsyncStream<Reply>
     private let continuation: AsyncStream<Reply>.Continuation
@@ -14,10 +14,14 @@ final class StreamedCall: Sendable {
     /// Starts to run `command` on the event loop of `port`.
     ///
     /// - Parameter address: the client's address; nil for internal calls.
-    init(_ command: Command, as principal: Principal, from address: NetworkAddress? = nil, on port: FrontPort) {
+    package init(
+        _ command: Command, as principal: Principal, from address: NetworkAddress? = nil, on port: FrontPort
+    ) {
         self.port = port
         (replies, continuation) = AsyncStream.makeStream(of: Reply.self)
-        port.run { [self] loop in
+        port.eventLoop.execute { [self] in
+            // A loop that is stopping has already ended its calls, and would never end this one.
+            guard let loop = port.confined, !loop.isStopping else { return continuation.finish() }
             let opened = loop.stream(
                 command, as: principal, from: address, each: { [continuation] reply in continuation.yield(reply) },
                 ended: { [continuation] in continuation.finish() })
@@ -26,7 +30,7 @@ final class StreamedCall: Sendable {
     }
 
     /// Waits for the next reply; nil at the end.
-    func next() async -> Reply? {
+    package func next() async -> Reply? {
         var iterator = replies.makeAsyncIterator()
         return await iterator.next()
     }

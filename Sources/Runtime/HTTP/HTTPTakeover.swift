@@ -41,7 +41,16 @@ struct HTTPTakeover: Sendable {
 
     /// Waits until Hummingbird has finished serving all connections. Before calling this, stop accepting connections
     /// and close the existing ones.
-    func finished() async { await served.finished() }
+    ///
+    /// Gives up after 10 seconds, so that a handler that never gets its answer cannot keep the node from stopping.
+    func finished() async {
+        let timeout = Task { [served] in
+            do { try await Task.sleep(for: .seconds(10)) } catch { return }
+            served.endWaiting()
+        }
+        await served.finished()
+        timeout.cancel()
+    }
 }
 
 /// Counts the connections that are being served, and resumes waiting tasks when the last connection ends.
@@ -56,6 +65,15 @@ private final class ServedConnections: Sendable {
         let waiting = state.withLock { state in
             state.count -= 1
             guard state.count == 0 else { return [CheckedContinuation<Void, Never>]() }
+            defer { state.waiting = [] }
+            return state.waiting
+        }
+        for continuation in waiting { continuation.resume() }
+    }
+
+    /// Resumes the waiting tasks, although connections are still being served.
+    func endWaiting() {
+        let waiting = state.withLock { state in
             defer { state.waiting = [] }
             return state.waiting
         }

@@ -211,6 +211,18 @@ struct FrontTests {
         }
     }
 
+    @Test("ends a streamed call that starts after its loop has stopped", .timeLimit(.minutes(5)))
+    func lateCall() async throws {
+        try await FrontFixture.run { fixture in
+            let port = fixture.front.ports[0]
+            await port.stop()
+            let admin = Principal(user: "op", roles: [AccessPolicy.admin])
+            let call = StreamedCall(.query(Query(sql: "SELECT 1")), as: admin, on: port)
+            let reply: Reply? = await call.next()
+            if let reply { Issue.record("unexpected \(reply)") }
+        }
+    }
+
     @Test("encodes a large message once for all filtered subscriptions")
     func sharesLargeMessages() async throws {
         try await FrontFixture.run { fixture in
