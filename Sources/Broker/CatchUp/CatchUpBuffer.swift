@@ -7,8 +7,8 @@ import Model
 /// The buffer keeps messages only while a session or a queue group is reading the topic from the log.
 ///
 /// Unlike the log, the buffer still has messages that were since deleted, overwritten or have expired. So a reader may
-/// take only those that it could have received live: the messages that arrived after it was registered, and after the
-/// last change of its rights.
+/// take only the messages that arrived after it was registered, and a change to the topic empties the buffer. A durable
+/// consumer also leaves out those that arrived before its token or roles changed. Subscribers and groups do not.
 package struct CatchUpBuffer {
     private var readerCount = 0
     /// The buffer holds every message of the topic whose local sequence number is greater than this.

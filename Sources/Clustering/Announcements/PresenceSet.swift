@@ -100,8 +100,9 @@ struct LocalPresence {
 
 /// This node's copy of a peer's presence set.
 ///
-/// The set can have hundreds of thousands of entries, so it is never replaced or dropped in one step. New entries are
-/// applied as they arrive. Entries that the peer no longer has are marked as *stale*, and removed in rounds.
+/// The set can have hundreds of thousands of entries, so it is not replaced or dropped in one step. New entries are
+/// applied as they arrive. Entries that the peer no longer has are marked as *stale*, and removed in rounds. The first
+/// round removes all stale responders and group members.
 struct PeerPresence {
     /// The version of the peer's set that this node has. It is 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
