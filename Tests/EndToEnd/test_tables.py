@@ -382,3 +382,30 @@ def test_a_slow_subscriber_does_not_keep_old_versions_of_rows_for_new_readers(mo
             reader.subscribe("t", since="beginning")
             while '"last"' not in (text := json.dumps(reader.event())):
                 assert "secret" not in text
+
+
+def test_a_stalled_consumer_gets_no_row_that_was_deleted_while_it_was_locked_out(guarded, connect_client, topic):
+    def acknowledge_next():
+        # `eve.event()` expects consecutive offsets, but a table skips those of replaced rows.
+        while (event := eve.events.get(timeout=LIMIT))["type"] != "event":
+            pass
+        eve.send({"method": "ack", "attributes": {"delivery": event["delivery"]}})
+        return json.dumps(event)
+
+    public, private = 2**21 - 1, 127 << 7
+    ann, eve = (connect_client(guarded, token=token(user, ["user"])) for user in ("ann", "eve"))
+    ann.create(topic, kind="table", permission=public)
+    eve.ask("open-consumer", consumer=topic, window=1, ackTimeout=600_000)
+    eve.ask("consume", topicName=topic)
+    # Eve falls behind, and then acknowledges just enough to start reading from the log.
+    for number in range(457):
+        ann.publish(topic, number, key=str(number), ack="stored")
+    for _ in range(135):
+        acknowledge_next()
+    ann.ask("set-topic-permission", topicName=topic, permission=private)
+    for value in "secret", None:
+        ann.publish(topic, value, key="private", ack="stored")
+    ann.ask("set-topic-permission", topicName=topic, permission=public)
+    ann.publish(topic, "last", key="last")
+    while '"last"' not in (text := acknowledge_next()):
+        assert "secret" not in text
