@@ -113,13 +113,13 @@ package struct ControlPlane {
         members.filter { $0.state.isLiving && replication.isWritable($0.id) }.map(\.id)
     }
 
-    /// How far this node's registry lags behind the registries of its peers.
+    /// What a starting node still needs from its peers.
     ///
     /// - Parameters:
     ///   - held: which records this node has received, including those that are not on disk yet.
     ///   - members: the members in this node's registry.
-    package func registryLag(held: VersionVector, members: [NodeID]) -> RegistryLag {
-        let lag = replication.registryLag(held: held)
+    package func startupLag(held: VersionVector, members: [NodeID]) -> StartupLag {
+        let lag = replication.startupLag(held: held)
         guard lag == .caughtUp else { return lag }
         let hasUnknown = membership.hasUnknownSeeds || members.contains { membership.member($0) == nil }
         return hasUnknown ? .unknownPeers : .caughtUp

@@ -133,3 +133,23 @@ def test_a_new_node_keeps_the_private_rows_of_a_table_with_a_reused_name(tmp_pat
         cluster.await_equal_vectors()
         connect_client(starting, ANN).replicate("pay", "secret", key="ann")
         assert connect_client(starting, EVE).history("pay") == []
+
+
+@pytest.mark.parametrize("start", ["restarted", "wiped"])
+def test_a_starting_node_shows_no_row_that_was_deleted_before(cluster, connect_client, start):
+    running, starting = cluster
+    ann = connect_client(running, ANN)
+    ann.create("table", kind="table", permission=EVERYBODY)
+    ann.create("backlog")
+    # With so many other rows, the log keeps the deleted one.
+    for number in range(100):
+        ann.publish("table", number, key=f"{number}")
+    ann.replicate("table", "secret", key="deleted")
+    starting.stop()
+    if start == "wiped":
+        shutil.rmtree(starting.data)
+    for _ in range(60):
+        ann.publish("backlog", "x" * 900_000, ack="stored")
+    ann.publish("table", None, key="deleted", ack="stored")
+    assert first_status(starting, "GET", "/api/v1/tables/table/deleted") == 404
+    assert starting.call("GET", "/api/v1/tables/table/99", token=EVE)[0] == 200

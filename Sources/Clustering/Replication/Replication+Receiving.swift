@@ -132,6 +132,7 @@ extension Replication {
             peersVersion += 1
             lanes[index].known = vector
             lanes[index].registryTarget.reported(vector, at: turn.now)
+            lanes[index].replayTarget.reported(vector, at: turn.now)
             lanes[index].startPush(from: vector, of: own, tail: tail)
             sendClock(on: index, in: &turn)
             pullRecords(in: &turn)
@@ -141,11 +142,13 @@ extension Replication {
             lanes[index].knownAfterInterest = lanes[index].told.confirmedInterest
             lanes[index].known = vector
             lanes[index].registryTarget.reported(vector, at: turn.now)
+            lanes[index].replayTarget.reported(vector, at: turn.now)
             pullRecords(in: &turn)
         case .pull(let origin, let after):
             lanes[index].reads.pull(origin, after: after, limit: settings.maximumWaitingPulls)
         case .pulled(let origin):
             lanes[index].registryTarget.pulled(origin, held: turn.ledger.vector)
+            lanes[index].replayTarget.pulled(origin, held: turn.ledger.vector)
             let hasEnded = pulls.finished(
                 origin, by: peer, pause: settings.vectorInterval, timeout: settings.pullTimeout, at: turn.now)
             if hasEnded { pullRecords(in: &turn) }

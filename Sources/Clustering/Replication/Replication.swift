@@ -467,7 +467,7 @@ package struct Replication {
     }
 
     /// What a starting node, which has the records in `held`, still needs from the peers that it has found.
-    package func registryLag(held: VersionVector) -> RegistryLag {
+    package func startupLag(held: VersionVector) -> StartupLag {
         var awaited: [NodeID] = []
         var unfinished = living
         for lane in lanes {
@@ -479,8 +479,19 @@ package struct Replication {
             }
         }
         if !awaited.isEmpty { return .fetching(from: awaited) }
-        if living.isEmpty { return .noPeer }
-        return unfinished.isEmpty ? .caughtUp : .connecting
+        var missing: UInt64 = 0
+        for lane in lanes where !lane.isGivenUp {
+            // Count only synced records as present, because a history read does not wait for the log to write others.
+            let count = lane.replayTarget.countMissing(from: syncedRecords.vector)
+            if count > 0 { awaited.append(lane.peer) }
+            missing = missing.addingWithSaturation(count)
+        }
+        if !awaited.isEmpty { return .replaying(from: awaited, missing: missing) }
+        guard unfinished.isEmpty else { return .connecting }
+        if lanes.contains(where: { $0.replayTarget.countMissing(from: syncedRecords.vector) > 0 }) {
+            return .incomplete
+        }
+        return living.isEmpty ? .noPeer : .caughtUp
     }
 
     /// Whether a node seems able to write records to its disk.

@@ -160,8 +160,8 @@ package final class Engine: Sendable {
 
     /// Joins the cluster, and then starts to run schedules.
     ///
-    /// This node contacts the nodes in the `join` setting. It waits until they have sent their topics, members and
-    /// schedules (see ``StartupWait``). The wait ends early if `isOver` returns true.
+    /// This node contacts the nodes in the `join` setting. It waits until they have sent their topics, members,
+    /// schedules and messages (see ``StartupWait``). The wait ends early if `isOver` returns true.
     package func join(unless isOver: () -> Bool) async throws {
         if !settings.join.isEmpty {
             membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
@@ -175,15 +175,16 @@ package final class Engine: Sendable {
         while !isOver() {
             var lag = try await control.inspect { [ledger] plane, _ in
                 let (vector, members) = ledger.read { ($0.vector, Array($0.registry.members.keys)) }
-                return plane.registryLag(held: vector, members: members)
+                return plane.startupLag(held: vector, members: members)
             }
             // A node with a full disk can fetch nothing. It must start anyway, so that clients can delete topics.
             if case .fetching = lag, ledger.isDiskFull { lag = .connecting }
+            if case .replaying = lag, ledger.isDiskFull { lag = .incomplete }
             let now = settings.clock().monotonic
             guard wait.continues(with: lag, at: now) else { return report(lag) }
-            if case .fetching(let peers) = lag, now - lastWarning >= Self.waitWarningInterval {
+            if !lag.awaitedPeers.isEmpty, now - lastWarning >= Self.waitWarningInterval {
                 lastWarning = now
-                try await reportWait(for: peers)
+                try await reportWait(for: lag.awaitedPeers)
             }
             // If joining the cluster takes long, start the scheduler without waiting for the join to finish. The peers
             // already expect this node to run some of the schedules. If it runs them more than `misfireWindow` late,
@@ -203,12 +204,12 @@ package final class Engine: Sendable {
         }
         var metadata: Logger.Metadata = ["peers": .string(names.joined(separator: ","))]
         if let reason = ledger.notAcceptingReason { metadata["reason"] = .string(reason) }
-        logger.warning("the node serves no clients until it has the topics of its connected peers", metadata: metadata)
+        logger.warning("the node serves no clients until it has caught up with its connected peers", metadata: metadata)
     }
 
     /// Called when the starting node stops waiting for the topics from its peers. Logs a message if no node in `join`
-    /// has answered, or if a living peer has not sent its topics in time.
-    private func report(_ lag: RegistryLag) {
+    /// has answered, or if a living peer has not sent its topics or messages in time.
+    private func report(_ lag: StartupLag) {
         switch lag {
         case .noPeer where !settings.join.isEmpty:
             logger.notice(
@@ -216,6 +217,8 @@ package final class Engine: Sendable {
                 metadata: ["join": "\(settings.join.map(\.description).joined(separator: ","))"])
         case .connecting, .fetching:
             logger.warning("a peer has not sent its topics in time: the node serves clients with those that it knows")
+        case .replaying, .incomplete:
+            logger.warning("the messages that the node has missed stopped arriving: it serves clients without them")
         case .noPeer, .unknownPeers, .caughtUp: break
         }
     }

@@ -29,6 +29,7 @@ struct Lane {
     /// The version of this node's interest that the peer had confirmed before it reported `known`.
     var knownAfterInterest: UInt64 = 0
     var registryTarget = RegistryTarget()
+    var replayTarget = ReplayTarget()
     /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
     /// Whether the membership protocol considers the peer alive.
