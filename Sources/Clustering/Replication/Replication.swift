@@ -193,7 +193,10 @@ package struct Replication {
         // Loop over the indices for speed. `for item in batch` would copy each element, which costs a reference count
         // update on its record.
         for index in batch.indices {
-            if batch[index].changesTopic, let transition = batch[index].transition { publishedTopics.apply(transition) }
+            if batch[index].changesTopic, let transition = batch[index].transition {
+                publishedTopics.apply(transition)
+                hideRemovedMessages(transition, ledger: turn.ledger)
+            }
             if batch[index].record.slot == .system {
                 let shifts = presence.registryChanged(by: batch[index], topics: turn.ledger.topicEntry)
                 report(shifts, in: &turn)
@@ -206,6 +209,16 @@ package struct Replication {
             if !isStandalone { publishedTopics.published(batch[index].record) }
         }
         if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }
+    }
+
+    /// When a topic's retention changes, keeps its messages in the `tail` from peers that connect later. Only the log
+    /// knows which of them the old retention has removed.
+    private mutating func hideRemovedMessages(_ transition: TopicTransition, ledger: any ReplicaLedger) {
+        guard let old = transition.before?.settings.retention, let new = transition.after?.settings.retention,
+            old != new, old != .unlimited
+        else { return }
+        let slot = Slot(of: transition.name)
+        tail.requireLog(for: slot, through: ledger.vector[own, slot])
     }
 
     /// Checks whether a peer's message was hidden because the peer has missed that its topic was replaced.

@@ -240,8 +240,13 @@ extension Log {
 
     /// Applies a topic change to the registry, and drops the indexes of the generations that it ends.
     mutating func merge(_ change: TopicChange, stamp: Stamp) {
-        if let before = registry.merge(change, stamp: stamp)?.before {
+        let known: UInt64 = registry.entry(change.name)?.revision ?? 0
+        if let transition = registry.merge(change, stamp: stamp), let before = transition.before {
             dropIfEnded(TopicGeneration(name: before.name, generation: before.generation))
+            // A creation can replace the retention too, when it wins a merge. The loser's limits must not apply then.
+            if case .changed(_, _, let revision, _, _) = change {
+                applyRetentionChange(transition, at: stamp.time, isNextRevision: revision == known + 1)
+            }
         }
         for key in earlyGenerations.removeEnded(of: change.name, in: registry) { dropIfEnded(key) }
     }

@@ -29,6 +29,9 @@ package struct Log: Sendable {
     package internal(set) var appendedThrough: UInt64 = 0
     var syncProgress = SyncProgress()
     var compaction = CompactionProgress()
+    /// The current time, which the owner sets before it appends. If it is nil, a change of retention takes effect only
+    /// with the next read or compaction.
+    package var appendTime: WallTime?
     /// Known damage, and the records received to repair it.
     var repairs = Repairs()
     /// The progress of the scrub, which reads the segments in the background to find damage.

@@ -31,6 +31,9 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
+    /// The earliest time for the next checkpoint between two regular compactions. Checkpoints are costly, and any
+    /// topic's owner can make the log owe one.
+    private var earlyCheckpointAt = MonotonicTime.zero
     /// The log's last local sequence number when the previous compaction began.
     private var compactedThrough: UInt64
     /// When to write the next batch of background records, which are records that no publisher is waiting for. The
@@ -105,6 +108,11 @@ struct LogLoop: ~Copyable {
                 }
                 checkIndex(mayHaveShrunk: true)
                 writeRepairs()
+            }
+            if log.owesCheckpoint, clocks().monotonic >= earlyCheckpointAt, let ticket = log.beginCheckpoint() {
+                earlyCheckpointAt = clocks().monotonic + settings.compactionInterval
+                isCompacting = true
+                compactions.put(ticket)
             }
             if !log.isShortOfSpace { reportRecovery() } else if !isStalled { stall(.full) }
         }
@@ -240,6 +248,7 @@ struct LogLoop: ~Copyable {
     /// Writes the pending records in order, in batches of bounded size.
     private mutating func write(_ written: (Int) -> Void) {
         guard !isStalled || isClosing || clocks().monotonic >= retryAt else { return }
+        if !pending.isEmpty { log.appendTime = clocks().wall }
         var start = 0
         defer { pending = Array(pending[start...]) }
         while start < pending.count {

@@ -62,6 +62,12 @@ struct Author {
                     settings: TopicSettings(retention: retention))))
     }
 
+    mutating func change(retention: Retention, time: UInt64, revision: UInt64 = 1) -> Sequenced {
+        let change = TopicChange.changed(
+            .news, generation: 1, revision: revision, settings: TopicSettings(retention: retention), owner: "ann")
+        return sequenced(.first, slot: .system, time: time, .topic(change))
+    }
+
     mutating func removal(_ departure: DepartureRecord) -> Sequenced {
         sequenced(.first, slot: .system, time: 1_000, .departure(departure))
     }

@@ -67,6 +67,72 @@ struct RetentionTests {
         #expect([before, after] == [nil, .owners(["ann"])])
     }
 
+    private static let limits = [Retention(messages: 1), Retention(bytes: 15), Retention(seconds: 2)]
+
+    /// Opens a log with messages at the given times, and sets its clock to 6,000 ms.
+    private mutating func filledLog(_ retention: Retention, times: [UInt64] = [1_000, 5_000]) throws -> Log {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(retention: retention)])
+        try log.store(times.map { author.message(.second, time: $0, payload: "0123456789") })
+        log.appendTime = .at(6_000)
+        return log
+    }
+
+    @Test("does not bring messages back when the limit is raised and the node crashes", arguments: limits)
+    mutating func raisedLimit(limit: Retention) throws {
+        var log = try filledLog(limit)
+        try log.store([author.change(retention: .unlimited, time: 6_000)])
+        #expect(log.owesCheckpoint)
+        _ = try log.compact(at: .at(6_000))
+        #expect(!log.owesCheckpoint)
+        var recovered = try Log.open(storage).log
+        #expect(try recovered.follow().times == [5_000])
+    }
+
+    @Test("applies no limits when it writes the checkpoint for a late change")
+    mutating func checkpointWhileCatchingUp() throws {
+        var log = try filledLog(Retention(seconds: 1), times: [1_000, 2_000])
+        try log.store([author.change(retention: Retention(messages: 1), time: 3_000)])
+        let ticket = log.beginCheckpoint()
+        _ = try log.completeCompaction(try #require(ticket).perform(on: storage))
+        #expect(!log.owesCheckpoint)
+        try log.append([author.change(retention: .unlimited, time: 3_001, revision: 2)])
+        #expect(try log.follow().times == [1_000, 2_000])
+    }
+
+    @Test("applies neither limit if later messages have overtaken the changes", arguments: limits)
+    mutating func overtakenChange(limit: Retention) throws {
+        var log = try filledLog(.unlimited, times: [1_000, 6_100, 6_200])
+        try log.append([author.change(retention: limit, time: 5_999)])
+        try log.append([author.change(retention: .unlimited, time: 6_000, revision: 2)])
+        #expect(try log.follow().times == [1_000, 6_100, 6_200])
+    }
+
+    @Test("drops nothing for changes that are late, or come from a wrong clock", arguments: [3_000, 3_600_000])
+    mutating func lateChanges(time: UInt64) throws {
+        var log = try filledLog(.unlimited, times: [1_000, 2_000])
+        try log.append([author.change(retention: Retention(messages: 1), time: time)])
+        try log.append([author.change(retention: .unlimited, time: time + 1, revision: 2)])
+        #expect(try log.follow().times == [1_000, 2_000])
+    }
+
+    @Test("does not apply the old limit when it gets a copy of the change", arguments: [0, 999_999])
+    mutating func copiedChange(revision: UInt64) throws {
+        var log = try filledLog(Retention(seconds: 2))
+        try log.append([author.change(retention: .unlimited, time: 6_000, revision: revision)])
+        #expect(try log.follow().times == [1_000, 5_000])
+    }
+
+    @Test("applies the old limit of a memory topic before it is raised")
+    mutating func raisedLimitInMemory() throws {
+        var log = try Log.open(storage).log
+        log.appendTime = .at(2_000)
+        try log.append([author.creation(durability: .memory, retention: Retention(messages: 1))])
+        try log.append([1_000, 1_500].map { author.message(time: $0, isOfMemory: true) })
+        try log.append([author.change(retention: .unlimited, time: 2_000)])
+        #expect(try log.follow().times == [1_500])
+    }
+
     @Test("limits the bytes of payload")
     mutating func bytes() throws {
         var log = try Log.open(storage).log

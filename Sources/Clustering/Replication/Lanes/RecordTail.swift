@@ -23,8 +23,8 @@ package struct RecordTail {
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each hash bucket of topics, the highest record position that is no longer in memory. Records up to this
-    /// position must be read from the log.
+    /// For each hash bucket of topics, the position up to which a peer that connects must get the records from the log.
+    /// They are no longer in memory, or retention may have removed them.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {
@@ -46,6 +46,11 @@ package struct RecordTail {
         while bytes > limit, records.count > 1 { dropFirst() }
     }
 
+    /// Makes peers that connect later get a slot's records up to `position` from the log.
+    mutating func requireLog(for slot: Slot, through position: UInt64) {
+        positionsBefore[Int(slot.index)] = max(positionsBefore[Int(slot.index)], position)
+    }
+
     /// The index of the first record whose local sequence number is at least `sequence`. Returns nil if some records
     /// from `sequence` onward are no longer in memory.
     package func index(from sequence: UInt64) -> Int? {
@@ -63,8 +68,7 @@ package struct RecordTail {
         let record = records.removeFirst()
         bytes -= Self.cost(of: record.record)
         coveredFrom = record.sequence + 1
-        let slot = Int(record.record.slot.index)
-        positionsBefore[slot] = max(positionsBefore[slot], record.record.position)
+        requireLog(for: record.record.slot, through: record.record.position)
         base += 1
     }
 

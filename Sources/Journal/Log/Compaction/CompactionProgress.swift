@@ -7,12 +7,17 @@ package struct CompactionProgress: Sendable {
     package private(set) var checkpoint: String?
     /// The last local sequence number that the newest checkpoint covers.
     package private(set) var checkpointed: UInt64 = 0
+    /// A checkpoint must soon cover this local sequence number, even if no segment is to be deleted.
+    private(set) var required: UInt64 = 0
     /// The length of each closed segment, as currently recorded on disk.
     var lengths = SegmentLengths()
 
     package init() {}
 
     package mutating func start() { isRunning = true }
+
+    /// Asks for a checkpoint that covers the records which are being appended after `sequence`.
+    mutating func requireCheckpoint(after sequence: UInt64) { required = sequence + 1 }
 
     package mutating func markIdle() { isRunning = false }
 

@@ -66,6 +66,23 @@ extension Log {
         if let draft = outcome.draft, try install(draft, into: &done) { done.rewritten += 1 }
     }
 
+    /// Whether a crash could bring back messages that retention has dropped. The next compaction prevents this with a
+    /// checkpoint. Always false on a full disk, whose reserve is needed to delete data.
+    package var owesCheckpoint: Bool {
+        compaction.checkpointed < compaction.required && compaction.required <= appendedThrough
+            && !reserve.isShortOfSpace
+    }
+
+    /// Starts a compaction that writes an owed checkpoint; nil if none is owed or a compaction is running. Use the
+    /// ticket like one from ``beginCompaction(at:)``.
+    ///
+    /// This applies no retention limits. On a node that catches up, they may have long been replaced.
+    package mutating func beginCheckpoint() -> CompactionTicket? {
+        guard owesCheckpoint, failure == nil, !compaction.isRunning, let ticket = nextCompaction() else { return nil }
+        compaction.start()
+        return ticket
+    }
+
     /// Collects what must be written for a compaction. Returns nil if there is nothing to do.
     private func nextCompaction() -> CompactionTicket? {
         let closed = closedSegments.filter { !isInRepair($0) }
@@ -84,7 +101,7 @@ extension Log {
         for number in Set(closedSegments).subtracting(dead) {
             kept.lengths[segments[number].firstSequence] = segments[number].size
         }
-        let needsCheckpoint = !dead.isEmpty || sparse != nil || isUncovered
+        let needsCheckpoint = !dead.isEmpty || sparse != nil || isUncovered || owesCheckpoint
         guard needsCheckpoint || kept != compaction.lengths else { return nil }
         return CompactionTicket(
             checkpoint: needsCheckpoint ? syncedCheckpoint() : nil, lengths: kept, knownLengths: compaction.lengths,

@@ -20,6 +20,12 @@ extension Retention {
     fileprivate func isExceeded(byMessages count: Int, bytes size: UInt64) -> Bool {
         UInt64(count) > messages ?? .max || size > bytes ?? .max
     }
+
+    /// Whether any limit is lower than in `other`.
+    fileprivate func hasLowerLimit(than other: Retention) -> Bool {
+        (messages ?? .max) < (other.messages ?? .max) || (bytes ?? .max) < (other.bytes ?? .max)
+            || (seconds ?? .max) < (other.seconds ?? .max)
+    }
 }
 
 extension Log {
@@ -54,6 +60,33 @@ extension Log {
         }
         markDead(dropped)
     }
+
+    /// Makes sure that a change of a stream's retention does not bring back messages that were removed.
+    ///
+    /// - Parameters:
+    ///   - time: when the change was written.
+    ///   - isNextRevision: whether the revision has grown by 1. If not, the old settings may have ended long ago.
+    mutating func applyRetentionChange(_ transition: TopicTransition, at time: HybridTime, isNextRevision: Bool) {
+        guard let before = transition.before, let after = transition.after, before.generation == after.generation,
+            before.kind == .stream, before.settings.retention != after.settings.retention
+        else { return }
+        let key = TopicGeneration(name: before.name, generation: before.generation)
+        guard let newest = topics[key]?.partitions.map(\.lastTime).max() else { return }
+        let isRaised = before.settings.retention.hasLowerLimit(than: after.settings.retention)
+        // Dropped messages stay in their files. Only a checkpoint keeps recovery from indexing them again.
+        if isRaised, before.durability == .disk { compaction.requireCheckpoint(after: appendedThrough) }
+        // Retention is applied lazily, so the log may still hold messages that other nodes have dropped. But leave them
+        // if the change is late: a node that catches up passes through settings that have long been replaced.
+        guard let now = appendTime, now - Self.lateChangeLimit < time.wall, time.wall < now + Self.lateChangeLimit
+        else { return }
+        // Messages that have overtaken the change may belong to still later settings.
+        guard newest <= time else { return }
+        if isRaised, isNextRevision { enforceRetention(of: before, at: min(now, time.wall)) }
+        enforceRetention(of: after, at: min(now, time.wall))
+    }
+
+    /// A change counts as late if its time differs from this node's clock by this much.
+    private static let lateChangeLimit = Duration.seconds(2)
 
     private mutating func shortenRing(at index: Int, to retention: Retention, oldest: Int64) {
         func isExcessive(_ topic: MessageIndex) -> Bool {

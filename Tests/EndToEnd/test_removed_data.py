@@ -1,0 +1,35 @@
+"""Tests that a user who gets access to a topic cannot read what was removed from it earlier."""
+
+import json
+import shutil
+
+import pytest
+
+from cluster import Cluster, eventually
+from live import live
+
+
+def texts(node):
+    return json.dumps(node.call("GET", "/api/v1/topics/t/messages?since=beginning")[1])
+
+
+@pytest.mark.parametrize("limit", [{"messages": 1}, {"bytes": 10}, {"seconds": 1}], ids=lambda limit: next(iter(limit)))
+@pytest.mark.parametrize("start", ["after a crash", "as a new node"])
+def test_raising_the_retention_does_not_bring_messages_back(start, limit):
+    with Cluster(2) as cluster, live(cluster[0]) as owner:
+        other = cluster[1]
+        owner.create("t")
+        for text in "secret", "other":
+            owner.replicate("t", text)
+        owner.ask("set-topic", topicName="t", retention=limit)
+        eventually("the message is gone", lambda: all("secret" not in texts(node) for node in cluster))
+        owner.ask("set-topic", topicName="t", retention={"messages": 1_000})
+        owner.replicate("t", "last")
+        if start == "after a crash":
+            eventually("the node has written a checkpoint", lambda: any(other.data.rglob("checkpoint-*.roost")))
+        other.kill()
+        if start == "as a new node":
+            shutil.rmtree(other.data)
+        other.start()
+        eventually("the node has caught up", lambda: "last" in texts(other))
+        assert "secret" not in texts(other)
