@@ -2,11 +2,14 @@
 
 import json
 import shutil
+from contextlib import closing
 
 import pytest
 
 from cluster import Cluster, eventually
 from live import live
+from tokens import auth_flags, token
+from wire import Wire
 
 
 def texts(node):
@@ -33,3 +36,26 @@ def test_raising_the_retention_does_not_bring_messages_back(start, limit):
         other.start()
         eventually("the node has caught up", lambda: "last" in texts(other))
         assert "secret" not in texts(other)
+
+
+def test_a_stalled_subscriber_with_a_new_token_gets_no_row_that_was_deleted_before(tmp_path):
+    admin = token("root", ["admin"])
+    with Cluster(1, *auth_flags(tmp_path), token=admin) as (node,), live(node, admin) as owner:
+        owner.create("t", kind="table", permission=2**21 - 1)
+        with closing(Wire(node, buffer=4_096, token=token("eve", ["user"]))) as eve:
+            eve.say("subscribe", id=1, topicName="t")
+            eve.answer(1)
+
+            def fill():
+                owner.publish("t", "x" * 200_000, key="filler")
+                return node.metric("roost_slow_consumers_total")
+
+            eventually("the subscriber has stalled", fill)
+            for value in "secret", None:
+                owner.publish("t", value, key="private", readers={"groups": ["staff"]}, ack="stored")
+            owner.publish("t", "last", key="last", ack="stored")
+            eve.say("auth", token=token("eve", ["user"], groups=["staff"]))
+            received = ""
+            while '"last"' not in received:
+                received = "".join(eve.receive())
+                assert "secret" not in received

@@ -58,7 +58,7 @@ package final class CatchUp {
         }
         // Deliver the recent messages from memory only if they all fit into one round of work. They may not fit if the
         // subscriber has large message filters (selectors). The subscriber then reads small pages from the log instead.
-        guard reading.after >= reading.bufferedAfter, let recent = state.recent.after(reading.after),
+        guard let recent = bufferedMessages(for: reading, sessionIndex, in: state),
             recent.count <= messagesPerRound(sessionIndex, topic)
         else { return false }
         if monitoring.isTracing { monitoring.trace(recent, fromLogTo: sessionIndex, topic, &turn) }
@@ -69,6 +69,14 @@ package final class CatchUp {
         guard let cursor = feeds.reader(sessionIndex, topic)?.cursor else { return false }
         feeds.goLive(sessionIndex, topic, seen: cursor, after: context.topics.deliveredThrough, &turn)
         return true
+    }
+
+    /// The messages that a subscriber has not read yet; nil if it must get some of them from the log.
+    private func bufferedMessages(for reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, in topic: TopicState)
+        -> Deque<Sequenced>.SubSequence?
+    {
+        let allowedAfter = max(reading.bufferedAfter, context.sessions[sessionIndex].rightsChangedAfter)
+        return topic.recent.after(reading.after, allowedAfter: allowedAfter)
     }
 
     /// Delivers a page that was read for a subscriber, and continues the catch-up.
@@ -349,7 +357,7 @@ package final class CatchUp {
     private func replayCost(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Int {
         guard !context.sessions[sessionIndex].isCongested, let reading = feeds.reader(sessionIndex, topic),
             let state = context.topics[ifKnown: topic], reading.after < state.lastSequence,
-            reading.after >= reading.bufferedAfter, let recent = state.recent.after(reading.after)
+            let recent = bufferedMessages(for: reading, sessionIndex, in: state)
         else { return 0 }
         // Estimate the cost of replaying the missed messages. If there are too many for one round, the feed will not
         // replay them at all, so count only one message.

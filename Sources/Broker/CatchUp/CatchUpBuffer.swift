@@ -7,8 +7,7 @@ import Model
 /// The buffer keeps messages only while a session or a queue group is reading the topic from the log.
 ///
 /// Unlike the log, the buffer still has messages that were since deleted, overwritten or have expired. So a reader may
-/// take only the messages that arrived after it was registered, and a change to the topic empties the buffer. A durable
-/// consumer also leaves out those that arrived before its token or roles changed. Subscribers and groups do not.
+/// take only the messages that it had a right to when they arrived, and a change to the topic empties the buffer.
 package struct CatchUpBuffer {
     private var readerCount = 0
     /// The buffer holds every message of the topic whose local sequence number is greater than this.
@@ -58,8 +57,11 @@ package struct CatchUpBuffer {
         (messages, bytes) = ([], 0)
     }
 
-    /// Returns the messages after a local sequence number; nil if some of them were dropped.
-    package func after(_ sequence: UInt64) -> Deque<Sequenced>.SubSequence? {
-        sequence >= floor ? messages.drop { $0.sequence <= sequence } : nil
+    /// Returns the messages after a local sequence number; nil if the reader must get some of them from the log.
+    ///
+    /// - Parameter allowedAfter: the loop's local sequence number when the reader was registered, or when its rights
+    ///   last changed, whichever is later. A group's rights change with its members.
+    package func after(_ sequence: UInt64, allowedAfter: UInt64) -> Deque<Sequenced>.SubSequence? {
+        sequence >= max(floor, allowedAfter) ? messages.drop { $0.sequence <= sequence } : nil
     }
 }

@@ -238,6 +238,7 @@ final class ConsumerHandler {
     /// Updates a consumer group when a member joins, leaves or changes. The member can be connected to any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let key = consumers.groups.apply(event, &turn) else { return }
+        consumers.dispatcher(of: key)?.reader.rightsChangedAfter = context.topics.deliveredThrough
         if event.what == .left { directory?.memberLeft(key, on: event.nodeID, at: turn.now.monotonic) }
         directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
         placeDispatcher(of: key, &turn)
@@ -269,9 +270,11 @@ final class ConsumerHandler {
     }
 
     /// Makes all group dispatchers retry their waiting messages. Call this when roles have changed, or when the set of
-    /// reachable nodes has changed.
+    /// reachable nodes has changed. Rights may have changed, so they must get the messages that are now in a
+    /// ``CatchUpBuffer`` from the log instead.
     func wakeDispatchers(_ turn: inout Turn) {
         for dispatcher in consumers.dispatchers {
+            dispatcher.reader.rightsChangedAfter = context.topics.deliveredThrough
             dispatcher.resumePostponed()
             dispatcher.retry(after: .zero, &turn)
         }

@@ -38,7 +38,7 @@ package struct ConsumerReader {
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
-    /// This node's local sequence number when the consumer's rights last changed.
+    /// This node's local sequence number when the consumer's rights last changed, or the members of its group.
     var rightsChangedAfter: UInt64 = 0
     /// Whether the reader stores a cursor for every topic. If false, it stores cursors only for topics with a backlog.
     /// Only a consumer whose state is saved needs all cursors.
@@ -143,9 +143,10 @@ package struct ConsumerReader {
         let (backlog, cursor) = (backlogs[existing: name], cursors[name] ?? Cursor())
         var rest: [Sequenced] = []
         if backlog.after < topics[topic].lastSequence, !topics[topic].isCovered(by: cursor) {
+            let allowedAfter = max(backlog.bufferedAfter, rightsChangedAfter)
             guard backlog.isBuffered(in: topics[topic]),
-                backlog.after >= max(backlog.bufferedAfter, rightsChangedAfter),
-                let recent = topics[topic].recent.after(backlog.after), recent.count <= ConsumerLimits.readAhead
+                let recent = topics[topic].recent.after(backlog.after, allowedAfter: allowedAfter),
+                recent.count <= ConsumerLimits.readAhead
             else { return nil }
             rest = recent.filter { item in
                 item.record.message.map { $0.offset > cursor[item.record.partition(of: $0)] } ?? false

@@ -8,7 +8,7 @@ package struct GroupReadPosition {
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     package private(set) var after: UInt64 = 0
     /// Messages up to this local sequence number must come from the log, not from the ``CatchUpBuffer``.
-    private var bufferedAfter: UInt64 = 0
+    private(set) var bufferedAfter: UInt64 = 0
     /// Whether the group takes new messages as they arrive. If false, it is catching up from the log.
     package private(set) var isCaughtUp = true
     private var read: ReadID?
@@ -33,8 +33,8 @@ package struct GroupReadPosition {
     /// Whether the group is behind, and no read is running.
     package var needsRead: Bool { !isCaughtUp && read == nil }
 
-    /// Whether the group may take its unread messages from the ``CatchUpBuffer``.
-    var mayUseBuffer: Bool { after >= bufferedAfter }
+    /// Notes that a member has joined. It must not get buffered messages that the topic has since removed.
+    mutating func memberJoined(after sequence: UInt64) { bufferedAfter = sequence }
 
     /// Stops following the live stream. The group reads the next messages from the log.
     package mutating func fallBehind(after sequence: UInt64, _ topics: inout Topics) {

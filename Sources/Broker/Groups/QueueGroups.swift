@@ -103,6 +103,7 @@ package struct QueueGroups {
             startWithoutRecord(key, topics)
         } else {
             dispatchers[existing: key].addMember(member)
+            dispatchers[existing: key].position.memberJoined(after: topics.deliveredThrough)
         }
         // A group with acknowledgements expires unless it is saved to `$groups` regularly. The next save may be due now
         // that a member has joined, so set a timer to check.
@@ -222,7 +223,8 @@ package struct QueueGroups {
             let allowed = allowance(of: key)
             // Take the unread messages from the in-memory buffer `recent`. Read them from the log instead if the buffer
             // no longer has them all, or if the group's allowance was reduced and they do not fit.
-            guard dispatcher.position.mayUseBuffer, let recent = state.recent.after(dispatcher.position.after),
+            let position = dispatcher.position
+            guard let recent = state.recent.after(position.after, allowedAfter: position.bufferedAfter),
                 !allowed.isReduced || recent.count <= allowed.waiting
             else {
                 guard let id = beginRead(for: key, &turn) else { return }

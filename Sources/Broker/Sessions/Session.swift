@@ -24,6 +24,8 @@ package struct Session {
     let root: ConnectionID?
     /// Whether the client has been warned that its token will expire soon.
     var wasWarnedOfExpiry = false
+    /// The loop's local sequence number when the session's rights last changed (see ``CatchUpBuffer``).
+    var rightsChangedAfter: UInt64 = 0
     /// Whether the connection's outbound queue is over its limit.
     var isCongested = false
     /// True until the client logs in. Until then, the client can only log in, ping or close the connection.

@@ -92,6 +92,7 @@ final class SessionHandler {
     /// Checks that a session still has permission for its metrics, traces, queries and subscriptions. For a wildcard
     /// subscription, checks every matching topic.
     func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        context.sessions[sessionIndex].rightsChangedAfter = context.topics.deliveredThrough
         monitoring.checkAccess(sessionIndex, &turn)
         queries.checkAccess(of: context.sessions[sessionIndex].connection, &turn)
         consumerLifecycle.checkConsumer(sessionIndex, &turn)

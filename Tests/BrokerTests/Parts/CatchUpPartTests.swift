@@ -56,11 +56,12 @@ struct CatchUpBufferTests {
         try append(3...4, to: &buffer)
         buffer.addReader(after: 4)
         buffer.removeReader()
-        #expect(buffer.after(1) == nil)
-        #expect(buffer.after(2)?.map(\.sequence) == [3, 4])
+        #expect(buffer.after(1, allowedAfter: 0) == nil)
+        #expect(buffer.after(2, allowedAfter: 0)?.map(\.sequence) == [3, 4])
+        #expect(buffer.after(2, allowedAfter: 3) == nil)
         buffer.removeReader()
         buffer.addReader(after: 4)
-        #expect(buffer.after(3) == nil)
+        #expect(buffer.after(3, allowedAfter: 0) == nil)
     }
 
     @Test("sends a reader back to the log if its limits have dropped a message")
@@ -68,11 +69,11 @@ struct CatchUpBufferTests {
         var buffer = CatchUpBuffer()
         buffer.addReader(after: 0)
         try append(1...4, to: &buffer)
-        #expect(buffer.after(0) == nil)
-        #expect(buffer.after(1)?.map(\.sequence) == [2, 3, 4])
+        #expect(buffer.after(0, allowedAfter: 0) == nil)
+        #expect(buffer.after(1, allowedAfter: 0)?.map(\.sequence) == [2, 3, 4])
         try append(5...5, to: &buffer, size: 101)
-        #expect(buffer.after(4) == nil)
-        #expect(buffer.after(5)?.isEmpty == true)
+        #expect(buffer.after(4, allowedAfter: 0) == nil)
+        #expect(buffer.after(5, allowedAfter: 0)?.isEmpty == true)
     }
 }
 
