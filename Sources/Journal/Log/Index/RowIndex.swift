@@ -139,7 +139,6 @@ extension RowIndex {
                 readers: version.readers, former: version.former)
             let partition = try reader.index(in: 0..<partitions)
             let sequence = try reader.ordinal()
-            if head.readers != nil { isRestricted = true }
             if let loser = merge(head, key: key, at: Location(partition: partition, sequence: sequence)) {
                 replaced.append(loser)
             }
