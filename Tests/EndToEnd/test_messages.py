@@ -244,6 +244,14 @@ def test_a_numeric_id_is_returned_as_a_number(node, connect_client):
     assert answer["id"] == 42 and answer["ok"] is True
 
 
+def test_a_repeated_message_is_stored_once_however_its_topic_is_spelled(node, connect_client, topic):
+    """Swift's hash of a string tells these spellings apart."""
+    client = connect_client(node)
+    names = [topic + end for end in ("\u0f71\u0f72\u0f72", "\u0f72\u0f73", "\u0f73\u0f72")]
+    client.create(names[0])
+    assert [client.publish(name, 1, messageId="same")["offset"] for name in names] == [1, 1, 1]
+
+
 def test_anonymous_publishers_that_use_the_same_message_ids_lose_nothing(node, connect_client, topic):
     publishers = {name: connect_client(node) for name in ("first", "second")}
     publishers["first"].create(topic)

@@ -17,7 +17,8 @@ package struct RepeatKey: Hashable, Sendable, BitwiseCopyable {
     ) {
         var hasher = Hasher()
         // Hash the topic's full text. Its precomputed hash has only 32 bits, which is too few to tell all topics apart.
-        hasher.combine(topic.text)
+        // Swift's own hash of a string will not do either, because it differs between some spellings of one name.
+        hasher.combine(name: topic.text)
         hasher.combine(name: publisher)
         hasher.combine(messageID)
         if Self.comparesContent(source: source, publisher) {

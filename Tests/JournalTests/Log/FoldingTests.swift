@@ -24,6 +24,12 @@ struct FoldingTests {
         return try log.history(at: .at(Int64(minutes * minute))).times.map { $0 / Int64(minute) }
     }
 
+    @Test("count as distinct messages beyond the first 64")
+    func limit() throws {
+        let copies: [(origin: Origin, minutes: UInt64)] = (1...66).map { (origin: .first, minutes: $0) }
+        #expect(try shown(log(copies), at: 70) == [1, 65, 66])
+    }
+
     @Test("appear once in history, with the earliest time, in any order of arrival")
     func order() throws {
         let copies: [(Origin, UInt64)] = [(.first, 20), (.second, 24), (.third, 28)]

@@ -10,7 +10,14 @@ import OrderedCollections
 /// The final result does not depend on the order of arrival, so all nodes agree. A late arrival can merge two groups of
 /// copies, but never splits one. In the example, the 12:00 and 12:08 messages count as distinct until the 12:04 message
 /// arrives.
+///
+/// Each change visits all copies of a message, so the index tracks only a limited number of them. Further copies count
+/// as distinct messages. Only then can nodes disagree.
 struct DuplicateIndex: Sendable {
+    /// A copy is not added if its message would then have more copies than this. Retries normally cause at most one
+    /// copy for each node.
+    private static let maximumCopies = 64
+
     /// One copy of a message.
     struct Copy: Sendable {
         var partition: Int
@@ -70,9 +77,15 @@ struct DuplicateIndex: Sendable {
         }
         let index = copies.lastIndex { $0.stamp < copy.stamp }.map { $0 + 1 } ?? 0
         copies.insert(copy, at: index)
-        groupedCount += copies.count
-        defer { groups[key] = copies }
+        defer {
+            groupedCount += copies.count
+            groups[key] = copies
+        }
         let cluster = Self.cluster(around: index, in: copies, window)
+        guard cluster.count <= Self.maximumCopies else {
+            copies.remove(at: index)
+            return []
+        }
         guard cluster.count > 1 else { return [] }
         for index in cluster where several.updateValue(key, forKey: copies[index].sequence) == nil {
             copies[index].isGone = !isRetained(copies[index])
