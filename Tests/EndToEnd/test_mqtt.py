@@ -13,7 +13,7 @@ from crowd import address
 from mqtt import (
     DISCONNECT, LASTING, PUBACK, PUBCOMP, PUBREC, PUBREL, Client, Packets, Will, acknowledgement, field, packet, seconds,
 )  # fmt: skip
-from tokens import PASSWORD, token
+from tokens import PASSWORD, auth_flags, token
 
 
 def subscriber(node, filter, options=0, **connect):
@@ -308,6 +308,29 @@ def test_permissions_cover_retained_messages_wills_and_sessions(login_node, topi
     assert [other.subscribe(name, 1) for name in (topic + "/a", "$retained", topic + "/+")] == [0x80, 0x80, 1]
     assert other.message().payload == b"public"
     assert Client(login_node, password=token("bob", ["user"]), will=Will(topic + "/a")).code == 0x87
+
+
+@pytest.mark.parametrize("room", ["a" * 245, "," * 82], ids=["long", "escaped"])
+def test_a_shortened_name_escapes_neither_rules_nor_roles(tmp_path, room):
+    settings = """
+roles:
+  lobby: {read: ["halls/+", "open/#"]}
+  personal: {read: ["halls/{sub}/+", "open/#"]}
+topics:
+  "rooms/+/private": {permission: owner}
+  "open/#": {retention: {messages: 10}}
+"""
+    with Cluster(1, *auth_flags(tmp_path, settings), token=token("root", ["admin"])) as (node,):
+        ann = Client(node, password=token("ann", ["user"]))
+        assert ann.publish(f"rooms/{room}/private", b"secret") >= 0x80
+        assert ann.publish("rooms/short/private", b"secret") == 0
+        narrowed = token("eve", ["user"], topics={"read": ["halls/+", "open/#"]})
+        readers = [Client(node, password=each) for each in (token("eve", ["lobby", "personal"]), narrowed)]
+        for reader in readers:
+            assert reader.subscribe("#", 1) == 1
+        for name in f"halls/{room}/private", f"halls/eve/{room}/private", f"open/{room}/private":
+            assert ann.publish(name, name[:4].encode()) == 0
+        assert [reader.message().payload for reader in readers] == [b"open", b"open"]
 
 
 def test_a_rule_closes_a_topic_before_it_exists(tmp_path):

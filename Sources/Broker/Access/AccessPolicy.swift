@@ -37,7 +37,7 @@ package struct Grant: Equatable, Sendable {
 
     fileprivate func allows(_ action: AccessAction, _ name: TopicName, _ principal: Principal, role: String) -> Bool {
         guard actions.contains(action) else { return false }
-        if filters.contains(where: { $0.matches(name) }) { return true }
+        if filters.contains(where: { $0.surelyMatches(name) }) { return true }
         guard !principal.isForeign || role == AccessPolicy.centrifugo else { return false }
         return personalFilters.contains { $0.matches(name, for: principal) }
     }
@@ -102,6 +102,17 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
+
+    /// Refuses to create a topic with a shortened name if the missing part would decide which rule applies. The topic
+    /// could otherwise escape a rule that makes it private.
+    func unclearRuleRefusal(for name: TopicName) -> Refusal? {
+        guard name.isShortened, let rule = topicRules.first(where: { $0.filter.mayMatch(shortened: name) }),
+            !rule.filter.surelyMatches(name)
+        else { return nil }
+        return .invalidMessage(
+            "the topic's name was shortened, so the node cannot tell which topic rule applies; "
+                + "use a name of at most \(TopicName.maximumLength) bytes after escaping")
+    }
 
     /// Whether any rule for this table sets ``TopicRule/requiresReaders``.
     func requiresReaders(in table: TopicName) -> Bool {
@@ -327,7 +338,7 @@ extension Principal {
                 case .consume: claim.consume
                 case .create, .manage: claim.manage
                 }
-            return filters.contains { $0.matches(name) }
+            return filters.contains { $0.surelyMatches(name) }
         }
     }
 

@@ -33,6 +33,7 @@ package struct PersonalFilter: Equatable, Sendable {
             let wanted = level == Self.placeholder ? principal.user[...] : level
             guard level == "+" || wanted.utf8.elementsEqual(given[index].utf8) else { return false }
         }
-        return given.count == levels.count
+        // The last level of a shortened name can stand for several levels.
+        return given.count == levels.count && !name.isShortened
     }
 }

@@ -56,6 +56,10 @@ package final class TopicHandler {
         if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
+        if !context.access.isAdmin(session.principal), let refusal = context.access.unclearRuleRefusal(for: create.name)
+        {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
         let result = context.ledger.createTopic(creation)
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
@@ -132,6 +136,7 @@ package final class TopicHandler {
             context.access.refusal(of: action, on: name, authorizer.standIn(for: name, principal), for: principal)
                 == nil
         else { throw authorizer.refusalOfMissing(name, action, for: principal) }
+        if let refusal = context.access.unclearRuleRefusal(for: name) { throw refusal }
         // Some clients may create topics only because their protocol handler gives them that right (a delegated right).
         // They must not use up the cluster's topic limit, so they are refused once half of the limit is reached. A
         // topic is still allowed if its owner has only a few topics.
