@@ -2,6 +2,7 @@
 one to arrive first."""
 
 import json
+import re
 import socket
 import subprocess
 from urllib.parse import quote
@@ -10,6 +11,7 @@ import pytest
 
 from cluster import LIMIT, Cluster, Node, eventually
 from crowd import address
+from live import Refused
 from mqtt import (
     DISCONNECT, LASTING, PUBACK, PUBCOMP, PUBREC, PUBREL, Client, Packets, Will, acknowledgement, field, packet, seconds,
 )  # fmt: skip
@@ -319,11 +321,14 @@ roles:
 topics:
   "rooms/+/private": {permission: owner}
   "open/#": {retention: {messages: 10}}
+  "sensors/+": {retention: {messages: 10}}
 """
     with Cluster(1, *auth_flags(tmp_path, settings), token=token("root", ["admin"])) as (node,):
         ann = Client(node, password=token("ann", ["user"]))
         assert ann.publish(f"rooms/{room}/private", b"secret") >= 0x80
         assert ann.publish("rooms/short/private", b"secret") == 0
+        # No rule can match the first of these names, and only one without permissions can match the second.
+        assert [ann.publish(name, b"1") for name in ("\u0416" * 130, f"sensors/{room}/temperature")] == [0, 0]
         narrowed = token("eve", ["user"], topics={"read": ["halls/+", "open/#"]})
         readers = [Client(node, password=each) for each in (token("eve", ["lobby", "personal"]), narrowed)]
         for reader in readers:
@@ -331,6 +336,39 @@ topics:
         for name in f"halls/{room}/private", f"halls/eve/{room}/private", f"open/{room}/private":
             assert ann.publish(name, name[:4].encode()) == 0
         assert [reader.message().payload for reader in readers] == [b"open", b"open"]
+
+
+def test_another_spelling_of_a_shortened_name_gives_no_access(tmp_path, connect_client):
+    flags = auth_flags(tmp_path, 'roles:\n  lobby: {write: ["halls/+"]}\n')
+    with Cluster(1, *flags, token=token("root", ["admin"])) as (node,):
+        letter, shorter = "\u0915\u093c", "\u0958"
+        assert Client(node, password=node.token).publish(f"halls/{letter * 2}{'a' * 250}/private", b"1") == 0
+        names = re.findall(r'halls/[^"]*', json.dumps(node.get("/api/v1/topics"), ensure_ascii=False))
+        eve = connect_client(node, token("eve", ["lobby"]))
+        with pytest.raises(Refused, match="PERMISSION_DENIED"):
+            eve.publish(names[0].replace(letter, shorter), 1)
+
+
+def test_escaping_a_name_does_not_change_who_may_read_it(tmp_path):
+    settings = """
+roles:
+  personal: {read: ["user/{sub}/#", "open"]}
+topics:
+  "priv\u00e9/#": {permission: owner}
+  "\u0f71\u0f72\u0f72/#": {permission: owner}
+"""
+    with Cluster(1, *auth_flags(tmp_path, settings), token=token("root", ["admin"])) as (node,):
+        ann = Client(node, password=token("ann", ["user"]))
+        for user, role, names in [
+            ("eve", "user", ["priv\u00e9/a,\u0327b", "prive\u0301/a", "\u0f72\u0f73/a"]),
+            ("a%2Cb", "personal", ["user/a,b/inbox"]),
+        ]:
+            reader = Client(node, password=token(user, [role]))
+            assert reader.subscribe("#", 1) == 1
+            for name in names:
+                assert ann.publish(name, b"secret") == 0
+            assert ann.publish("open", b"public") == 0
+            assert reader.message().payload == b"public"
 
 
 def test_a_rule_closes_a_topic_before_it_exists(tmp_path):

@@ -100,14 +100,21 @@ package struct AccessPolicy: Equatable, Sendable {
         self.topicRules = topicRules
     }
 
-    /// The first rule that matches the name of a new topic; nil if none matches.
-    func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
+    /// The first rule that matches the name of a new topic, or may match it if it is shortened; nil if there is none.
+    func rule(for name: TopicName) -> TopicRule? {
+        guard !topicRules.isEmpty, let escaped = EscapedName(name) else {
+            return topicRules.first { $0.filter.matches(name) }
+        }
+        return topicRules.first { escaped.match($0.filter) != .no }
+    }
 
-    /// Refuses to create a topic with a shortened name if the missing part would decide which rule applies. The topic
+    /// Refuses to create a topic with a shortened name if the missing part would decide who gets access. The topic
     /// could otherwise escape a rule that makes it private.
     func unclearRuleRefusal(for name: TopicName) -> Refusal? {
-        guard name.isShortened, let rule = topicRules.first(where: { $0.filter.mayMatch(shortened: name) }),
-            !rule.filter.surelyMatches(name)
+        guard !topicRules.isEmpty, let escaped = EscapedName(name) else { return nil }
+        let candidates = topicRules.filter { escaped.match($0.filter) != .no }
+        guard let first = candidates.first, escaped.match(first.filter) == .unknown,
+            candidates.contains(where: { $0.permission != nil || $0.owner != nil })
         else { return nil }
         return .invalidMessage(
             "the topic's name was shortened, so the node cannot tell which topic rule applies; "
@@ -116,7 +123,11 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Whether any rule for this table sets ``TopicRule/requiresReaders``.
     func requiresReaders(in table: TopicName) -> Bool {
-        topicRules.contains { $0.requiresReaders && $0.filter.matches(table) }
+        guard topicRules.contains(where: \.requiresReaders) else { return false }
+        let escaped = EscapedName(table)
+        return topicRules.contains { rule in
+            rule.requiresReaders && escaped.map { $0.match(rule.filter) != .no } ?? rule.filter.matches(table)
+        }
     }
 
     /// Returns the reservation that covers the topic name; nil if there is none, or if `principal` is an admin.

@@ -30,10 +30,18 @@ package struct PersonalFilter: Equatable, Sendable {
         for (index, level) in levels.enumerated() {
             if level == "#" { return true }
             guard index < given.count else { return false }
-            let wanted = level == Self.placeholder ? principal.user[...] : level
+            let wanted = level == Self.placeholder ? Self.level(ofUser: principal.user) : level
             guard level == "+" || wanted.utf8.elementsEqual(given[index].utf8) else { return false }
         }
-        // The last level of a shortened name can stand for several levels.
-        return given.count == levels.count && !name.isShortened
+        return given.count == levels.count && !name.mayHideLevels
+    }
+
+    /// The level that `{sub}` stands for. A percent sign is escaped as in a topic name, or the user `a%2Cb` would get
+    /// the topics of `a,b`.
+    private static func level(ofUser user: String) -> Substring {
+        guard user.utf8.contains(UInt8(ascii: "%")), let escaped = try? TopicName(escaping: user) else {
+            return user[...]
+        }
+        return escaped.text[...]
     }
 }
