@@ -338,6 +338,28 @@ topics:
         assert [reader.message().payload for reader in readers] == [b"open", b"open"]
 
 
+def test_creating_a_topic_by_a_shortened_name(tmp_path, connect_client):
+    settings = 'topics:\n  "rooms/+/private": {permission: owner}\n  "halls/+": {permission: 1}\n'
+    with Cluster(1, *auth_flags(tmp_path, settings), token=token("root", ["admin"])) as (node,):
+        admin, eve = connect_client(node, node.token), connect_client(node, token("eve", ["user"]))
+
+        def mask(name):
+            return admin.ask("get-topic-permission", topicName=name)["permission"]
+
+        # U+0600 forms one character with the percent sign that follows it.
+        shortened = "rooms/" + "a" * 221 + "\u0600%~" + "h" * 24
+        with pytest.raises(Refused, match="cannot tell which topic rule"):
+            eve.create(shortened)
+        admin.create(shortened)
+        eve.create("rooms/short/private")
+        assert mask(shortened) == mask("rooms/short/private")
+        # A real hash has no slash. This name has three levels, so the rule for two does not apply.
+        imitation = "halls/" + "a" * 223 + "%~" + "h" * 22 + "/h"
+        for name in imitation, "other":
+            admin.create(name)
+        assert mask(imitation) == mask("other")
+
+
 def test_another_spelling_of_a_shortened_name_gives_no_access(tmp_path, connect_client):
     flags = auth_flags(tmp_path, 'roles:\n  lobby: {write: ["halls/+"]}\n')
     with Cluster(1, *flags, token=token("root", ["admin"])) as (node,):

@@ -35,7 +35,8 @@ struct EscapedName {
         let name = name.composed
         guard name.isShortened || !name.unescaped.utf8.elementsEqual(name.text.utf8) else { return nil }
         var levels = name.text.topicLevels
-        if name.isShortened, let last = levels.popLast(), let hash = last.utf8.lastIndex(of: UInt8(ascii: "%")) {
+        if name.isShortened, let last = levels.last, let hash = last.utf8.lastIndex(of: UInt8(ascii: "%")) {
+            levels.removeLast()
             // The cut can split an escape sequence, a code point, and a letter from its accents. Drop these remains.
             cutLevel = String(Self.restoringNonASCII(in: last[..<hash]).composed.dropLast(4))
         } else {
