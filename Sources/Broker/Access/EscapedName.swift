@@ -26,7 +26,7 @@ struct EscapedName {
     private let name: TopicName
     /// The complete levels in Unicode Normalization Form C, with escaped non-ASCII characters restored.
     private let levels: [String]
-    /// How the level begins in which the name was cut; nil if the name is not shortened.
+    /// The known start of the last level of a shortened name; nil if the name is not shortened.
     private let cutLevel: String?
 
     /// Returns nil unless the name results from escaping or shortening another name.
@@ -37,7 +37,8 @@ struct EscapedName {
         var levels = name.text.topicLevels
         if name.isShortened, let last = levels.last, let hash = last.utf8.lastIndex(of: UInt8(ascii: "%")) {
             levels.removeLast()
-            // The cut can split an escape sequence, a code point, and a letter from its accents. Drop these remains.
+            // The cut can split an escape sequence, a code point, and a letter from its accents. Their remains take
+            // at most four characters, which are dropped.
             cutLevel = String(Self.restoringNonASCII(in: last[..<hash]).composed.dropLast(4))
         } else {
             cutLevel = nil

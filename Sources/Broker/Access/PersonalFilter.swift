@@ -36,8 +36,8 @@ package struct PersonalFilter: Equatable, Sendable {
         return given.count == levels.count && !name.mayHideLevels
     }
 
-    /// The level that `{sub}` stands for. A percent sign is escaped as in a topic name, or the user `a%2Cb` would get
-    /// the topics of `a,b`.
+    /// The level that `{sub}` stands for. A name with a percent sign is escaped like a topic name. Otherwise, the user
+    /// `a%2Cb` would get the topics of `a,b`.
     private static func level(ofUser user: String) -> Substring {
         guard user.utf8.contains(UInt8(ascii: "%")), let escaped = try? TopicName(escaping: user) else {
             return user[...]

@@ -270,8 +270,9 @@ final class ConsumerHandler {
     }
 
     /// Makes all group dispatchers retry their waiting messages. Call this when roles have changed, or when the set of
-    /// reachable nodes has changed. Rights may have changed, so they must get the messages that are now in a
-    /// ``CatchUpBuffer`` from the log instead.
+    /// reachable nodes has changed.
+    ///
+    /// Members may have gained rights, so the dispatchers stop using what is now in a ``CatchUpBuffer``.
     func wakeDispatchers(_ turn: inout Turn) {
         for dispatcher in consumers.dispatchers {
             dispatcher.reader.rightsChangedAfter = context.topics.deliveredThrough

@@ -38,7 +38,7 @@ package struct ConsumerReader {
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
-    /// This node's local sequence number when the consumer's rights last changed, or the members of its group.
+    /// This node's local sequence number when the consumer's rights or its group's members last changed.
     var rightsChangedAfter: UInt64 = 0
     /// Whether the reader stores a cursor for every topic. If false, it stores cursors only for topics with a backlog.
     /// Only a consumer whose state is saved needs all cursors.
