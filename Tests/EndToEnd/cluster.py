@@ -223,14 +223,14 @@ def _value(answer):
 class Cluster:
     """Nodes with the same cluster key and a common temporary folder. They are killed at the end of the `with` block."""
 
-    def __init__(self, size, *flags, token=None, parent=FOLDER):
+    def __init__(self, size, *flags, token=None, parent=FOLDER, make_node=Node):
         self._folder = tempfile.TemporaryDirectory(prefix="roost-test-", dir=parent)
         self.folder = Path(self._folder.name)
         self.key = self.folder / "cluster.key"
         self.key.write_text(secrets.token_hex(32))
         self.key.chmod(0o600)
         shared = [] if size == 1 else ["--cluster-key-file", str(self.key)]
-        self.nodes = [Node(f"node-{i + 1}", self.folder, *shared, *flags) for i in range(size)]
+        self.nodes = [make_node(f"node-{i + 1}", self.folder, *shared, *flags) for i in range(size)]
         for node in self.nodes:
             node.token = token
             for other in self.nodes:

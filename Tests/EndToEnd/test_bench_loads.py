@@ -1,4 +1,4 @@
-"""Checks that the loads of Tools/bench run against a node and against the reference server in C. The measured values
+"""Checks that the loads of Tools/bench run against a node and against the reference server in C. The measured times
 are not checked."""
 
 import os
@@ -82,3 +82,23 @@ def test_acks_shows_the_cpu_share_and_the_written_bytes_of_each_node():
     )
     levels = re.findall(r"^  roost, (\w+)(?: +[\d.]+% +[\d,]+ B){3}$", output, re.MULTILINE)
     assert levels == ["accepted", "stored", "replicated"], output
+
+
+def test_scale_shows_the_cost_of_a_node_for_each_cluster_size():
+    probe = subprocess.run(
+        ["bash", "-c", ". Tools/lib/namespaces.sh; namespaces_missing"], cwd=ROOT, capture_output=True, text=True
+    )
+    if probe.returncode == 0:
+        pytest.skip(probe.stdout.strip())
+    # On a busy machine, `replicated` can time out.
+    arguments = "--nodes 1,3 --size 1000 --ack stored --seconds 0.3 --rounds 1".split()
+    output = subprocess.check_output(
+        [sys.executable, BENCH / "scale.py", *arguments], env={**os.environ, "TMPDIR": FOLDER}, text=True, timeout=LIMIT
+    )
+    rows = [re.sub(r",|\(.*?\)", "", line).split() for line in output.splitlines() if re.match(r"  \d", line)]
+    (one, _, stored_alone, _, network_alone), (three, _, stored, _, network) = (map(int, row) for row in rows)
+    assert (one, three) == (1, 3), output
+    # A single node receives, stores and delivers each message once. With three replicas, each node also stores the
+    # messages of both peers, receives these, and sends its own to both.
+    assert (stored_alone // 1000, stored // 1000) == (1, 3), output
+    assert network_alone > 2 * 1000 and network > 6 * 1000, output

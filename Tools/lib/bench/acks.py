@@ -21,7 +21,7 @@ sys.path.insert(0, str(ROOT / "Tests" / "EndToEnd"))
 
 from cluster import LIMIT, Cluster, eventually, free_port, process_cpu_seconds  # noqa: E402
 from compare import add_selection_options, is_selected  # noqa: E402
-from servers import Nats, first_match  # noqa: E402
+from servers import Nats, bytes_written, first_match  # noqa: E402
 
 STREAM = "ACKS"
 
@@ -116,11 +116,6 @@ def run_paced(publisher, rate, seconds, pids):
         ((cpu_seconds([pid]) - cpu) / elapsed, (bytes_written(pid) - written) / count)
         for pid, (cpu, written) in zip(pids, before)
     ]
-
-
-def bytes_written(pid):
-    """The number of bytes that a process has written to the disk. A page that is synced twice counts twice."""
-    return int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0])
 
 
 def cpu_seconds(pids):

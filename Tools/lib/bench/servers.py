@@ -109,6 +109,11 @@ class Server:
         return flags
 
 
+def bytes_written(pid):
+    """The number of bytes that a process has written to the disk. A page that is synced twice counts twice."""
+    return int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0])
+
+
 def first_match(pattern, *command):
     """The version in a program's output."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
