@@ -636,3 +636,14 @@ def test_the_topics_claim_of_a_roost_token_restricts_the_namespaces(tmp_path, ra
         ann.ask("connect", token=token("ann", topics={"read": ["news"]}))
         assert isinstance(ann.ask("subscribe", channel="news"), dict)
         assert ann.ask("subscribe", channel="payroll") == 103
+
+
+@pytest.mark.parametrize("separator", [",", "#"])
+def test_a_personal_channel_is_closed_to_a_user_whose_name_is_a_part_of_the_owners(nodes, raw, name, separator):
+    owner = f"Doe{separator}{name}"
+    personal = raw(nodes[0], owner)
+    assert raw(nodes[0], name).ask("subscribe", channel=f"closed:#{owner}") == 103
+    publish(nodes[0], f"closed:#{owner}", "secret")
+    assert personal.push()["pub"]["data"] == "secret"
+    personal.ask("unsubscribe", channel=f"closed:#{owner}")
+    assert "epoch" in personal.ask("subscribe", channel=f"closed:#{owner}")

@@ -9,6 +9,7 @@ struct CentrifugoChannel {
     /// The users who may read the channel without a subscription token:
     ///
     /// - For a user-limited channel such as `chat#ann,bob`, the users in its name.
+    /// - For any other personal channel, its user.
     /// - For a private channel, an empty list, because every user needs a token.
     /// - For other channels, nil, because the name does not restrict the users.
     private let users: [Substring]?
@@ -48,13 +49,15 @@ struct CentrifugoChannel {
         }
         (self.name, self.topic, self.namespace) = (name, topic, namespace)
         isReserved = settings.reservedPrefixes.contains { bytes.starts(with: $0.utf8) }
-        let isPersonal = settings.personalPrefix.map { bytes.starts(with: $0.utf8) } ?? false
         if isPrivate {
             users = []
-        } else if isPersonal || namespace.options.contains(.allowUserLimitedChannels),
+        } else if namespace.options.contains(.allowUserLimitedChannels),
             let mark = bytes.lastIndex(of: UInt8(ascii: "#"))
         {
             users = bytes[mark...].dropFirst().split(separator: UInt8(ascii: ",")).map { Substring($0) }
+        } else if let personal = settings.personalPrefix?.utf8, bytes.starts(with: personal) {
+            // The rest is one name, even if it contains `,` or `#`. An empty name would match anonymous clients.
+            users = bytes.count > personal.count ? [Substring(bytes.dropFirst(personal.count))] : []
         } else {
             users = nil
         }
