@@ -23,6 +23,8 @@ from tokens import auth_flags, es384_token, token
 from wire import masked
 
 ADMIN = token("root", ["admin"])
+#: The owner may do everything. Guests may read, create and update rows.
+OPEN_TABLE = 127 << 7 | 0b1110
 both_formats = pytest.mark.parametrize("protobuf", [False, True], ids=["json", "protobuf"])
 
 
@@ -33,7 +35,7 @@ def in_event_loop(test):
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("centrifugo")
-    settings = 'loops: 2\nroles:\n  centrifugo: {write: ["rpc/#"]}\n'
+    settings = 'loops: 2\nroles:\n  centrifugo: {read: ["notes/#"], write: ["rpc/#", "notes/#"]}\n'
     settings += 'topics:\n  diary: {permission: owner}\npusher:\n  2: {key: k, secret: s, private-prefix: "shop/"}\n'
     with Cluster(3, *flags(folder), *auth_flags(folder, settings), token=ADMIN) as cluster:
         await_links(cluster)
@@ -647,3 +649,18 @@ def test_a_personal_channel_is_closed_to_a_user_whose_name_is_a_part_of_the_owne
     assert personal.push()["pub"]["data"] == "secret"
     personal.ask("unsubscribe", channel=f"closed:#{owner}")
     assert "epoch" in personal.ask("subscribe", channel=f"closed:#{owner}")
+
+
+def test_a_centrifugo_user_cannot_choose_the_readers_of_a_row_for_a_roost_user_with_the_same_name(nodes, raw, name):
+    table = f"notes/{name}"
+    with live(nodes[0], ADMIN) as owner, live(nodes[0], token("ann", ["user"])) as ann:
+        owner.create(table, kind="table", permission=OPEN_TABLE)
+        ann.publish(table, {"text": "secret"}, key="a", readers={"users": ["ann"]})
+        owner.publish(table, None, key="a")
+        namesake = raw(nodes[0], "ann")
+        namesake.ask("subscribe", channel=table)
+        assert namesake.ask("publish", channel=table, data={"id": "a"}) == {}
+        assert namesake.push()["pub"]["info"]["user"] == "ann"
+        with pytest.raises(Refused, match="readers"):
+            ann.publish(table, {"text": "new secret"}, key="a")
+        assert ann.history(table)[-1]["user"] == "$centrifugo/ann"

@@ -361,11 +361,12 @@ package struct TraceWatches {
     mutating func trace(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ loop: LoopView, _ turn: inout Turn
     ) {
+        let author = ForeignWriter.user(of: message.publisher)
         for index in watches.indices {
             let subject = watches[index].subject
             guard subject.includes(message.topic) else { continue }
-            let showsOrigin = subject.showsOrigin(of: message.publisher) && location.loop == 0
-            let isForAll = subject.showsAllSubscribers(of: message.publisher)
+            let showsOrigin = subject.showsOrigin(of: author) && location.loop == 0
+            let isForAll = subject.showsAllSubscribers(of: author)
             let storage =
                 isForAll
                 ? loop.subscribers(of: message.topic)

@@ -107,9 +107,10 @@ final class Publisher {
         of publish: Command.Publish, to definition: TopicDefinition?, _ level: Acknowledgement, row: RowDraft? = nil,
         _ sessionIndex: SessionIndex
     ) -> Draft {
-        Draft(
+        let foreignWriter = row == nil ? nil : ForeignWriter.name(of: context.sessions[sessionIndex].principal)
+        return Draft(
             topic: publish.topic, generation: definition?.generation, event: publish.event, key: publish.key,
-            publisher: publish.publisher ?? context.sessions[sessionIndex].principal.user,
+            publisher: publish.publisher ?? foreignWriter ?? context.sessions[sessionIndex].principal.user,
             source: publish.isFromDatabase ? Message.databaseSource : context.sessions[sessionIndex].name,
             messageID: publish.messageID, timeToLive: publish.timeToLive, payload: publish.payload,
             needsOwnRecord: level == .replicated, isAwaited: level.waits, row: row,
