@@ -244,7 +244,9 @@ class Cluster:
             for node in self.nodes:
                 node.await_ready()
             self.await_members(len(self.nodes))
-            self.await_equal_vectors()
+            # This needs the right to monitor, which the token of a single node may lack.
+            if len(self.nodes) > 1:
+                self.await_equal_vectors()
         except BaseException:
             self.__exit__()
             raise

@@ -145,7 +145,7 @@ def test_dead_letters_have_the_current_permission_of_their_topic(tmp_path, conne
         except Refused as refused:
             return refused.code
 
-    with Cluster(3, *auth_flags(tmp_path), token=ann) as cluster:
+    with Cluster(3, *auth_flags(tmp_path), token=token("root", ["admin"])) as cluster:
         owner, reader, near = connect_client(cluster[0], ann), connect_client(cluster[2], bob), connect_client(cluster[2], ann)
         owner.create(topic)
         permission = owner.ask("get-topic-permission", topicName=topic)["permission"]
@@ -156,7 +156,7 @@ def test_dead_letters_have_the_current_permission_of_their_topic(tmp_path, conne
         subscribe_when_known(reader, letters, since="beginning")
         assert reader.event()["data"]["data"] == 1
         # From now on, only the owner can read the original topic. The topic that holds the dead letters is not changed.
-        assert cluster[1].call("PUT", path, {"permission": 127 << 7})[0] == 200
+        assert cluster[1].call("PUT", path, {"permission": 127 << 7}, ann)[0] == 200
         ended = reader.other()
         assert (ended["type"], ended["topic"], ended["code"]) == ("unsubscribed", letters, "PERMISSION_DENIED")
         assert owner.ask("get-topic-permission", topicName=letters)["permission"] == 0
@@ -168,7 +168,7 @@ def test_dead_letters_have_the_current_permission_of_their_topic(tmp_path, conne
         code, answer = cluster[2].call("POST", "/api/v1/query", {"sql": f'SELECT * FROM "{letters}"'}, token=bob)
         assert (code, answer["error"]["code"]) == (404, "TABLE_NOT_FOUND")
         reader.expect_nothing_more()
-        assert cluster[1].call("PUT", path, {"permission": permission})[0] == 200
+        assert cluster[1].call("PUT", path, {"permission": permission}, ann)[0] == 200
         eventually("everybody may read again", lambda: numbers(reader) == [1, 2])
 
 

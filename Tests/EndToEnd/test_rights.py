@@ -2,12 +2,13 @@
 letters."""
 
 import json
+import subprocess
 import urllib.parse
 import urllib.request
 
 import pytest
 
-from cluster import LIMIT, Cluster, eventually
+from cluster import BINARY, LIMIT, Cluster, eventually
 from live import Refused, connect, live
 from test_requests import ask, next_request
 from tokens import auth_flags, token
@@ -249,3 +250,24 @@ def test_a_misspelled_permission_is_refused_but_other_unknown_attributes_are_not
         root.send({"id": 1, "method": "create-topic", "attributes": {"name": new}, "permission": mask})
         assert root.others.get(timeout=LIMIT)["code"] == "INVALID_MESSAGE"
         root.create(new, permission=mask, private=True)
+
+
+def test_only_a_monitor_sees_the_positions_that_show_when_a_private_topic_is_written(guarded):
+    user = token("eve", ["user"])
+    for caller, is_shown in ((guarded.token, True), (user, False)):
+        rest = guarded.call("GET", "/api/v1/cluster", token=caller)[1]
+        graphql = guarded.call("POST", "/graphql", {"query": "{cluster {digest members {lag}}}"}, token=caller)[1]
+        with live(guarded, caller) as client:
+            views = [rest, graphql["data"]["cluster"], client.ask("cluster")]
+        assert ("vector" in rest) == is_shown
+        for view in views:
+            assert [view.get("digest") is not None, view["members"][0]["lag"] is not None] == [is_shown] * 2, view
+
+    def run(*words):
+        command = [BINARY, "cluster", *words, "--url", f"http://{guarded.front}", "--token", user]
+        return subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
+
+    assert guarded.name in run().stdout
+    for words in ("await", "--vector"):
+        done = run(words)
+        assert done.returncode == 1 and "right to monitor" in done.stderr, done

@@ -38,10 +38,10 @@ package struct ClusterSummary: Equatable, Sendable {
     /// The node that produced this summary.
     package let node: String
     package let cluster: String
-    /// A hash of all data on the node. Nodes with the same data have the same digest.
-    package let digest: String
+    /// A hash of all data on the node. Nodes with the same data have the same digest. Nil if it is hidden.
+    package private(set) var digest: String?
     /// All members that this node has ever known, including itself, ordered by name.
-    package let members: [Member]
+    package private(set) var members: [Member]
 
     /// A cluster member as this node sees it.
     package struct Member: Equatable, Sendable {
@@ -52,8 +52,8 @@ package struct ClusterSummary: Equatable, Sendable {
         package let incarnation: UInt64
         /// The address at which the member accepts clients; nil if it is not known yet.
         package let listen: String?
-        /// How many of this node's records the member has not acknowledged yet.
-        package let lag: UInt64?
+        /// How many of this node's records the member has not acknowledged yet; nil if unknown or hidden.
+        package fileprivate(set) var lag: UInt64?
         /// Whether this node has a connection to the member.
         package let isConnected: Bool
 
@@ -76,6 +76,14 @@ package struct ClusterSummary: Equatable, Sendable {
         self.cluster = cluster
         self.digest = digest
         self.members = members
+    }
+
+    /// The summary for a user who may not monitor. It hides the values that show when private topics are written.
+    var withoutPositions: ClusterSummary {
+        var summary = self
+        summary.digest = nil
+        for index in members.indices { summary.members[index].lag = nil }
+        return summary
     }
 }
 

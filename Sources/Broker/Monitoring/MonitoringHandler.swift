@@ -117,7 +117,11 @@ package final class MonitoringHandler {
     func reported(_ id: ReadID, _ result: Result<StatusReport, Refusal>, _ turn: inout Turn) {
         switch turn.removePendingRead(of: id) {
         case .cluster(let connection, let reference):
-            answerWithReport(result, connection, reference, &turn) { .cluster($0.cluster) }
+            guard let sessionIndex = context.sessions.index(of: connection) else { return }
+            let mayMonitor = context.access.monitoringRefusal(for: context.sessions[sessionIndex].principal) == nil
+            answerWithReport(result, connection, reference, &turn) {
+                .cluster(mayMonitor ? $0.cluster : $0.cluster.withoutPositions)
+            }
         case .figures(let connection, let reference):
             answerWithReport(result, connection, reference, &turn) { .figures($0) }
         case .followedFigures: monitoring.figuresReported(result, context.sessions, &turn)

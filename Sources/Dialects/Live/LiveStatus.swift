@@ -26,9 +26,10 @@ package enum LiveStatus {
     }
 
     static func write(_ view: ClusterSummary, to writer: inout JSONWriter) {
-        for (key, value): (StaticString, String) in [
+        for (key, value): (StaticString, String?) in [
             ("name", view.cluster), ("seenBy", view.node), ("digest", view.digest),
         ] {
+            guard let value else { continue }
             writer.key(key)
             writer.string(value)
         }

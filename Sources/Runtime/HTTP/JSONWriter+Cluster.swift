@@ -2,8 +2,8 @@ import JSON
 import Model
 
 extension JSONWriter {
-    /// Writes the cluster's state as this node sees it.
-    mutating func cluster(_ status: ClusterStatus) {
+    /// Writes the cluster's state as this node sees it. `withPositions` adds `vector`, `digest` and the lags.
+    mutating func cluster(_ status: ClusterStatus, withPositions: Bool) {
         beginObject()
         key("cluster")
         string(status.identity.cluster)
@@ -16,12 +16,14 @@ extension JSONWriter {
         endObject()
         key("members")
         beginArray()
-        for member in status.members { self.member(member) }
+        for member in status.members { self.member(member, withLag: withPositions) }
         endArray()
-        key("vector")
-        vector(status.vector)
-        key("digest")
-        string(hexadecimal(status.digest, digits: 16))
+        if withPositions {
+            key("vector")
+            vector(status.vector)
+            key("digest")
+            string(hexadecimal(status.digest, digits: 16))
+        }
         endObject()
     }
 
@@ -37,7 +39,7 @@ extension JSONWriter {
         endObject()
     }
 
-    private mutating func member(_ member: ClusterStatus.Member) {
+    private mutating func member(_ member: ClusterStatus.Member, withLag: Bool) {
         beginObject()
         key("id")
         string(member.id.description)
@@ -58,7 +60,7 @@ extension JSONWriter {
         key("tlsListen")
         text(member.tlsListen?.description)
         key("lag")
-        if let lag = member.lag { unsigned(lag) } else { null() }
+        if withLag, let lag = member.lag { unsigned(lag) } else { null() }
         key("connected")
         bool(member.isConnected)
         key("wire")

@@ -87,7 +87,7 @@ struct RESTEndpoint: Sendable {
 
     private func addClusterRoutes(to router: Router<RoostContext>) {
         router.get("/metrics") { request, context in await answer { try await metrics(request, context) } }
-        router.get("/api/v1/cluster") { request, _ in await answer { try await cluster(request) } }
+        router.get("/api/v1/cluster") { request, context in await answer { try await cluster(request, context) } }
         router.post("/api/v1/cluster/drain") { request, context in
             await answerOrDrain { try await drainNode(request, context) }
         }
@@ -297,12 +297,15 @@ struct RESTEndpoint: Sendable {
         ).respond(context)
     }
 
-    /// Returns the state of the cluster. Any authenticated user may read it.
-    private func cluster(_ request: Request) async throws -> Response {
-        _ = try principal(request).get()
+    /// Returns the state of the cluster. Any authenticated user may read the members.
+    ///
+    /// The positions need the right to monitor. Anybody can compute the slot of a topic, so they show when a private
+    /// topic is written.
+    private func cluster(_ request: Request, _ context: RoostContext) async throws -> Response {
+        let mayMonitor = await front(of: context).refusalOfMonitoring(to: try principal(request).get()) == nil
         let status = await collectors.cluster.next()
         var writer = JSONWriter(reservingCapacity: 4_096)
-        writer.cluster(status)
+        writer.cluster(status, withPositions: mayMonitor)
         return .json(.ok, writer.bytes)
     }
 

@@ -10,7 +10,7 @@ extension ClusterCommand {
             discussion: """
                 Run this in a rolling restart before you stop the next node. The command ends when every member has \
                 everything that any member had when the command started. Do not wait for a lag of 0 instead: under \
-                load it may never occur.
+                load it may never occur. The token needs the right to monitor.
                 """)
 
         @Option(help: ArgumentHelp("Give up after this many seconds, with exit code 1.", valueName: "seconds"))
@@ -26,7 +26,7 @@ extension ClusterCommand {
             let deadline = clock.now + .seconds(within)
             var progress = CatchingUp(fewest: members)
             while true {
-                let missing = await progress.advance(client)
+                let missing = try await progress.advance(client)
                 guard let missing else { return writeLine("every member is alive and up to date") }
                 guard clock.now < deadline else {
                     throw CommandFailure.refused(code: "NOT_CAUGHT_UP", message: "after \(within) s, \(missing)")
@@ -49,8 +49,8 @@ private struct CatchingUp {
     init(fewest: Int) { self.fewest = fewest }
 
     /// Queries every member once. Returns the reason to keep waiting, or nil if the cluster is up to date.
-    mutating func advance(_ client: ClientOptions) async -> String? {
-        var holdings: [(name: String, vector: [String: UInt64])] = []
+    mutating func advance(_ client: ClientOptions) async throws -> String? {
+        var statuses: [(name: String, status: JSONView)] = []
         do {
             let first = try await RESTClient(client).call(.GET, "/api/v1/cluster")
             for member in first["members"]?.elements() ?? [] where member["state"]?.string != "left" {
@@ -69,11 +69,12 @@ private struct CatchingUp {
                         return "\(name) does not see \(other["name"]?.string ?? "?")"
                     }
                 }
-                holdings.append((name, Self.vector(status)))
+                statuses.append((name, status))
             }
         } catch {
             return "\(error)"
         }
+        let holdings = try statuses.map { (name: $0.name, vector: try Self.vector($0.status)) }
         guard holdings.count >= fewest else { return "there are \(holdings.count) of \(fewest) members" }
         if target == nil {
             target = holdings.reduce(into: [:]) { target, holding in
@@ -87,9 +88,9 @@ private struct CatchingUp {
         return nil
     }
 
-    private static func vector(_ status: JSONView) -> [String: UInt64] {
+    private static func vector(_ status: JSONView) throws -> [String: UInt64] {
         var vector: [String: UInt64] = [:]
-        for (origin, slots) in status["vector"]?.members() ?? [] {
+        for (origin, slots) in try ClusterCommand.vector(in: status).members() {
             for (slot, position) in slots.members() {
                 vector["\(origin) \(slot)"] = UInt64(String(decoding: position.bytes, as: UTF8.self))
             }

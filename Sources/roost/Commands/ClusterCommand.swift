@@ -31,13 +31,22 @@ struct ClusterCommand: AsyncParsableCommand {
                 ])
             }
             for line in table(rows) { writeLine(line) }
-            writeLine("digest \(status["digest"]?.string ?? "?")")
+            if let digest = status["digest"]?.string { writeLine("digest \(digest)") }
             guard vector else { return }
-            for (origin, slots) in status["vector"]?.members() ?? [] {
+            for (origin, slots) in try ClusterCommand.vector(in: status).members() {
                 let positions = slots.members().map { "\($0.key):\(number($0.value))" }.joined(separator: " ")
                 writeLine("\(origin)  \(positions)")
             }
         }
+    }
+
+    /// Returns the positions in a response to `GET /api/v1/cluster`. Throws if the node has left them out.
+    static func vector(in status: JSONView) throws(CommandFailure) -> JSONView {
+        guard let vector = status["vector"] else {
+            throw .refused(
+                code: "PERMISSION_DENIED", message: "reading the positions needs a token with the right to monitor")
+        }
+        return vector
     }
 
     /// `roost cluster drain`.

@@ -156,8 +156,8 @@ enum RoostSchema {
           name: String!
           "The node that answered."
           node: String!
-          "Equal on nodes with the same data."
-          digest: String!
+          "Equal on nodes with the same data. Null without the right to monitor."
+          digest: String
           members: [Member!]!
         }
 
@@ -169,7 +169,7 @@ enum RoostSchema {
           incarnation: Long!
           "The address for clients."
           listen: String
-          "How many records of the answering node it has not received yet. Null if unknown."
+          "How many records of the answering node it has not received yet. Null if unknown or hidden like digest."
           lag: Long
           connected: Boolean!
         }
