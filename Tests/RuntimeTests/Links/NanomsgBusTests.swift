@@ -301,6 +301,33 @@ struct NanomsgBusTests {
         try first.awaitDrops(.staleBoot)
     }
 
+    @Test("checks few frames of unauthenticated connections between two polls, but reads a long frame at once")
+    func smallFrames() throws {
+        var settings = BusSettings()
+        settings.authenticationTimeout = .seconds(300)
+        let address = HostPort(host: "127.0.0.1", port: LinkPort.take())
+        let port = BusPort(listener: try BusPort.listen(on: address, settings: settings), settings: settings)
+        defer { port.close() }
+        let greeting: [UInt8] = [0, 0x53, 0x50, 0, 0, 0x50, 0, 0]
+        let (floods, framesPerFlood) = (32, 2_048)
+        let long = greeting + [0, 0, 0, 0, 0, 0, 0x80, 0] + [UInt8](repeating: 1, count: 0x8000)
+        let flood = greeting + [UInt8](repeating: 0, count: 8 * framesPerFlood)
+        let strangers = try ([long] + Array(repeating: flood, count: floods)).map { bytes in
+            let stranger = try dial(address)
+            #expect(send(stranger, bytes, bytes.count, 0) == bytes.count)
+            return stranger
+        }
+        defer { for stranger in strangers { Glibc.close(stranger) } }
+        var (lengths, mostPerPoll) = ([Int](), 0)
+        while lengths.count < 1 + floods * framesPerFlood, port.wait(until: -1) {
+            let before = lengths.count
+            port.receive(wants: { _, _ in true }, frame: { frame, _ in lengths.append(frame.count) })
+            mostPerPoll = max(mostPerPoll, lengths.count - before)
+        }
+        #expect(mostPerPoll < floods * framesPerFlood / 8)
+        #expect(try #require(lengths.firstIndex(of: 0x8000)) < lengths.count / 2)
+    }
+
     @Test("refuses port 0, a port in use, and messages too large for a frame")
     func refusals() throws {
         let bus = try TestBus(1)

@@ -2,7 +2,7 @@ import Glibc
 import Model
 
 /// A connection that a peer opened to this node's bus port.
-final class BusConnection {
+package final class BusConnection {
     let descriptor: Int32
     /// The remote address. It is used to count unauthenticated connections per address.
     let source: NetworkAddress?
@@ -41,7 +41,7 @@ final class BusConnection {
 /// the address that has the most of them. It closes that address's oldest unauthenticated connection. So an attacker
 /// who floods the port from a few addresses loses only their own connections. The port does the same if the
 /// unauthenticated connections buffer more than ``BusSettings/unauthenticatedBytes``.
-final class BusPort {
+package final class BusPort {
     /// When the process runs out of file descriptors, the port closes an unauthenticated connection to free one. If
     /// there is no such connection, the port stops accepting connections for this long.
     private static let pause = Duration.milliseconds(100)
@@ -49,6 +49,9 @@ final class BusPort {
     private static let turn = 64
     /// How often the port measures the sockets of all unauthenticated connections while they are sending.
     private static let measuringInterval = Duration.milliseconds(5)
+    /// How many bytes of new frames the port reads between two polls, in total, from connections without a session.
+    /// Every frame takes time to check, so a flood of small frames would otherwise leave little time for the peers.
+    private static let strangerBytesPerPoll = 32 * 1_024
 
     private let listener: Int32
     private let settings: BusSettings
@@ -66,14 +69,14 @@ final class BusPort {
 
     /// - Parameter listener: the socket that ``listen(on:settings:)`` returned. The port owns this socket, and closes
     ///   it in ``close()``.
-    init(listener: Int32, settings: BusSettings) {
+    package init(listener: Int32, settings: BusSettings) {
         self.listener = listener
         self.settings = settings
         descriptors = [listener, listener].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
     }
 
     /// Waits for data or new connections. Returns false if `stop` was signaled.
-    func wait(until stop: Int32) -> Bool {
+    package func wait(until stop: Int32) -> Bool {
         let now = LinkClock.now()
         let isAccepting = now >= acceptsFrom
         descriptors[0].fd = stop
@@ -90,12 +93,15 @@ final class BusPort {
     }
 
     /// Reads once from every connection with data, closes expired connections, and accepts new ones.
-    func receive(
+    package func receive(
         wants: (UnsafeRawBufferPointer, Int) -> Bool, frame: (UnsafeRawBufferPointer, BusConnection) -> Void
     ) {
+        let share = max(1, Self.strangerBytesPerPoll / max(1, ready.count { !$0.isInSession }))
         // Check `isOpen`, because processing a frame on one connection can close another connection.
         for connection in ready where connection.isOpen {
-            if !read(connection, wants: wants, frame: frame) { close(connection) }
+            // The rest of a frame is not limited, because a peer that reconnects may start with a large frame.
+            let limit = connection.isInSession ? buffer.count : connection.stream.missingBytes + share
+            if !read(connection, upTo: limit, wants: wants, frame: frame) { close(connection) }
             guard connection.node == nil else { continue }
             measureStrangers(after: connection)
             limitUnauthenticatedMemory()
@@ -128,7 +134,7 @@ final class BusPort {
     }
 
     /// Closes all connections and the listener. Call it once.
-    func close() {
+    package func close() {
         for connection in connections { Glibc.close(connection.descriptor) }
         connections = []
         Glibc.close(listener)
@@ -140,10 +146,10 @@ final class BusPort {
 
     /// Reads and processes data. Returns false if the connection must be closed.
     private func read(
-        _ connection: BusConnection, wants: (UnsafeRawBufferPointer, Int) -> Bool,
+        _ connection: BusConnection, upTo limit: Int, wants: (UnsafeRawBufferPointer, Int) -> Bool,
         frame: (UnsafeRawBufferPointer, BusConnection) -> Void
     ) -> Bool {
-        let count = recv(connection.descriptor, &buffer, buffer.count, 0)
+        let count = recv(connection.descriptor, &buffer, min(limit, buffer.count), 0)
         guard count > 0 else { return count < 0 && (errno == EAGAIN || errno == EINTR) }
         return buffer.withUnsafeBytes { bytes in
             connection.stream.extractFrames(
@@ -232,7 +238,7 @@ final class BusPort {
     }
 
     /// Opens a listening socket.
-    static func listen(on hostPort: HostPort, settings: BusSettings) throws(BusError) -> Int32 {
+    package static func listen(on hostPort: HostPort, settings: BusSettings) throws(BusError) -> Int32 {
         func failure(_ code: Int32) -> BusError { .listen(hostPort, code: code) }
         guard let address = GossipAddress.resolve(hostPort, family: AF_UNSPEC, numeric: false, passive: true).first
         else {

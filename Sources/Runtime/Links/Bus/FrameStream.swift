@@ -31,6 +31,13 @@ package struct FrameStream {
     /// The memory of the buffer, in bytes. The buffer keeps its size after a frame is complete.
     var heldBytes: Int { unfinished.capacity }
 
+    /// How many bytes of the current frame have not arrived yet; 0 if its length is not known.
+    var missingBytes: Int {
+        guard isGreeted, unfinished.count >= 8 else { return unwanted }
+        // `cut` has checked the length against the limit.
+        return unfinished.withUnsafeBytes { 8 + Int($0.bigEndianInteger(at: 0)) - $0.count }
+    }
+
     /// Processes the next bytes, and calls `frame` for each frame that is complete.
     ///
     /// - Parameter wants: returns true to buffer an incomplete frame, or false to skip it. It receives the start of the
