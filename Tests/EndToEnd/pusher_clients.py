@@ -15,7 +15,7 @@ from live import connect
 
 SUCCEEDED = "pusher_internal:subscription_succeeded"
 # The ids of the test apps. "app" is the development app.
-IDS = {"app": "1", "shop": "2", "blog": "3", "shared": "4"}
+IDS = {"app": "1", "shop": "2", "blog": "3", "shared": "4", "own": "5"}
 
 
 def server(node, app="shop", **options):

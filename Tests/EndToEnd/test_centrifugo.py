@@ -664,3 +664,10 @@ def test_a_centrifugo_user_cannot_choose_the_readers_of_a_row_for_a_roost_user_w
         with pytest.raises(Refused, match="readers"):
             ann.publish(table, {"text": "new secret"}, key="a")
         assert ann.history(table)[-1]["user"] == "$centrifugo/ann"
+
+
+def test_a_backend_does_not_open_a_private_pusher_channel_by_publishing_first(nodes, name):
+    topic = f"shop/private-{name}"
+    call(nodes[0], "publish", channel=topic, data=1)
+    with live(nodes[0], token("eve", ["user"])) as user, pytest.raises(Refused, match="PERMISSION_DENIED"):
+        user.history(topic)

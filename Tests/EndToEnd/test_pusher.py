@@ -29,6 +29,7 @@ pusher:
   2: {key: shop-key, secret: shop-secret, client-events: true, limits: {client-events-per-second: 1000}}
   3: {key: blog-key, secret: blog-secret, subscription-count: true, limits: {presence-members: 1, channels: 2}}
   4: {key: shared-key, secret: shared-secret, prefix: "", private-prefix: ""}
+  5: {key: own-key, secret: own-secret, prefix: "own/", private-prefix: "own/"}
 topics:
   pusher/2/cache-memory: {durability: memory}
 """
@@ -482,3 +483,23 @@ def test_an_endless_response_header_does_not_fill_the_memory(tmp_path, client):
                 for _ in range(64):
                     response.sendall(b" " * (1 << 20))
             eventually("a failure", lambda: node.metric("roost_webhook_failures_total"))
+
+
+@pytest.mark.parametrize("channel", ["private-new", "presence-new", "private-taken", "private-prepared"])
+def test_a_private_prefix_without_a_dollar_keeps_roost_users_out_of_private_channels(nodes, client, channel):
+    node, topic = nodes[0], f"own/{channel}"
+    with live(node, USER) as user:
+        if channel.endswith("taken"):
+            with pytest.raises(Refused, match="PERMISSION_DENIED"):
+                user.create(topic)
+        if channel.endswith("prepared"):
+            assert node.call("POST", "/api/v1/topics", {"name": topic})[0] == 201
+        member = client(node, "own")
+        member.ask_for(channel, {"user_id": 1} if channel.startswith("presence") else None)
+        member.expect(SUCCEEDED)
+        server(node, "own").trigger([channel, "news"], "told", {"text": "secret"})
+        assert member.expect("told") == {"text": "secret"}
+        for method, attributes in [("history", {}), ("subscribe", {}), ("publish", {"message": 1})]:
+            with pytest.raises(Refused, match="PERMISSION_DENIED"):
+                user.ask(method, topicName=topic, **attributes)
+            user.ask(method, topicName="own/news", **attributes)

@@ -130,13 +130,18 @@ package struct AccessPolicy: Equatable, Sendable {
         }
     }
 
-    /// Returns the reservation that covers the topic name; nil if there is none, or if `principal` is an admin.
+    /// Returns the reservation that covers the topic name; nil if there is none. If several cover it, the longest
+    /// prefix wins.
+    ///
+    /// For admins, only the reservations of private channels apply. Otherwise, an admin who publishes first would open
+    /// such a channel by accident.
     func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
-        guard !reservations.isEmpty, !isAdmin(principal) else { return nil }
+        guard !reservations.isEmpty else { return nil }
         // Normalize the name, because all its Unicode spellings refer to the same topic. For example, a name can be
         // spelled with the Kelvin sign instead of the letter K.
         let name = name.composed
-        return reservations.first { $0.covers(name) }
+        let longest = reservations.lazy.filter { $0.covers(name) }.max { $0.prefix.utf8.count < $1.prefix.utf8.count }
+        return isAdmin(principal) && longest?.privatePermission == nil ? nil : longest
     }
 
     /// Predicts the definition that a topic will have once it is created. The node uses the prediction to check a
@@ -153,7 +158,7 @@ package struct AccessPolicy: Equatable, Sendable {
     }
 
     /// Returns the definition that a reserved topic gets when its Pusher or Centrifugo application creates it. Returns
-    /// nil if the name is not reserved, or if `principal` is an admin.
+    /// nil if no reservation applies (see ``reservation(of:for:)``).
     func expectedChannel(_ name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let reservation = reservation(of: name, for: principal) else { return nil }
         let rule = rule(for: name)

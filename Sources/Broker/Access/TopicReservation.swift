@@ -10,7 +10,7 @@ package struct TopicReservation: Equatable, Sendable {
     /// The default permissions of topics created by the Pusher or Centrifugo application. A topic rule can override
     /// them.
     let channelPermission: PermissionMask
-    private let prefix: String
+    let prefix: String
     /// Whether escaping leaves the prefix as it is. If so, names need not be unescaped, which is slow.
     private let isPrefixPlain: Bool
     private let includesDeeperLevels: Bool
@@ -28,6 +28,10 @@ package struct TopicReservation: Equatable, Sendable {
         self.channelPermission = channelPermission
     }
 
+    /// ``channelPermission`` if it is private; otherwise nil. It takes precedence over the defaults of the node and of
+    /// any protocol. Otherwise, a client could open a private channel by using its topic first.
+    var privatePermission: PermissionMask? { channelPermission.isPrivate ? channelPermission : nil }
+
     func covers(_ name: TopicName) -> Bool {
         let text = (isPrefixPlain ? name.text : name.unescaped).utf8
         return text.starts(with: prefix.utf8)
@@ -37,6 +41,6 @@ package struct TopicReservation: Equatable, Sendable {
     /// Returns the default permissions for a user-created topic with a reserved name. The topic's user group gets the
     /// standard rights, because the Pusher or Centrifugo application accesses the topic through that group.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
-        PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
+        privatePermission ?? PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }
 }

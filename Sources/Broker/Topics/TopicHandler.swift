@@ -152,7 +152,8 @@ package final class TopicHandler {
             groups: reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner),
             settings: TopicSettings(
                 retention: retention ?? context.settings.defaultRetention,
-                permission: rule?.permission ?? defaults?.permission ?? defaultPermission(under: reservation)))
+                permission: rule?.permission ?? reservation?.privatePermission ?? defaults?.permission
+                    ?? defaultPermission(under: reservation)))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = context.access.refusal(of: action, on: name, creation.preview, for: principal) {
             throw refusal

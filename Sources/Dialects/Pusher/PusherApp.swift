@@ -41,19 +41,27 @@ package final class PusherApp: Sendable {
         /// is configured with an empty prefix, the affected topics stay open to non-Pusher clients.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
-            let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
-            return (prefixes + [namespace.userPrefix]).filter { !$0.isEmpty }.map {
+            let privatePrefixes = kinds.map { namespace.privatePrefix + $0.prefix } + [namespace.userPrefix]
+            return ([namespace.publicPrefix] + privatePrefixes).filter { !$0.isEmpty }.map {
                 TopicReservation(
                     prefix: $0, includesDeeperLevels: $0 == namespace.userPrefix, owner: PusherApp.owner,
-                    channelPermission: permission(isSystem: $0.hasPrefix("$")))
+                    channelPermission: permission(isSystem: $0.hasPrefix("$"), isPublic: !privatePrefixes.contains($0)))
             }
         }
 
         /// The permission mask of the topics that the app creates.
-        fileprivate func permission(isSystem: Bool) -> PermissionMask {
-            // On system topics (`$…`), ordinary Roost users get at most the rights `peek` and `read`. If they also had
-            // `execute` (the right to write), even a user without a role could send requests to a system topic.
-            let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
+        ///
+        /// - Parameter isPublic: whether the channel needs no signature.
+        fileprivate func permission(isSystem: Bool, isPublic: Bool) -> PermissionMask {
+            var guest = guestRights
+            if isSystem {
+                // On system topics (`$…`), ordinary Roost users get at most the rights `peek` and `read`. With
+                // `execute` (the right to write), even a user without a role could send requests to a system topic.
+                guest.formIntersection([.peek, .read])
+            } else if !isPublic, !namespace.privatePrefix.isEmpty {
+                // A role for `#` includes this topic, so only the mask can protect it.
+                guest = []
+            }
             return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }
 
@@ -154,15 +162,15 @@ package final class PusherApp: Sendable {
         var publish = Command.Publish(topic: channel.topic, payload: data, event: event)
         publish.contentType = ContentType(detecting: data)
         publish.excludedSession = socket?.session?.text
-        publish.createsTopic = defaults(for: channel.topic)
+        publish.createsTopic = defaults(for: channel)
         return publish
     }
 
-    private func defaults(for topic: TopicName) -> TopicDefaults {
+    private func defaults(for channel: PusherChannel) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        defaults.permission = settings.permission(isSystem: topic.isSystem)
+        defaults.permission = settings.permission(isSystem: channel.topic.isSystem, isPublic: channel.kind == .public)
         return defaults
     }
 }
