@@ -292,6 +292,36 @@ def test_the_requests_of_closed_connections_do_not_pile_up(one_loop, wire, metho
     ask_all(wire, method, [request["attributes"]] * 200)
 
 
+def test_the_last_messages_of_closed_connections_are_not_matched_against_their_subscriptions(one_loop, wire):
+    clients, messages = 800, 200
+
+    def cost(topic, subscribed_topic):
+        ask_all(wire, "create-topic", [{"topicName": topic}])
+        publish = {"method": "publish", "attributes": {"topicName": topic, "message": {"to": -1}}}
+        burst = masked(0x81, json.dumps(publish).encode()) * messages
+        senders = [Wire(one_loop) for _ in range(clients)]
+        for number, sender in enumerate(senders):
+            ask_all(sender, "subscribe", [{"topicName": subscribed_topic, "filters": {"to": number}}])
+
+        def send_and_leave():
+            # The node must find all sockets closed when it reads the first message.
+            one_loop.pause()
+            for sender in senders:
+                sender.socket.sendall(burst)
+                sender.close()
+            one_loop.resume()
+            eventually("all sessions have ended", lambda: one_loop.metric("roost_connections") <= 2)
+
+        published = one_loop.metric("roost_messages_published_total")
+        seconds = cpu_seconds(one_loop, send_and_leave)
+        assert one_loop.metric("roost_messages_published_total") - published == clients * messages
+        return seconds
+
+    ask_all(wire, "create-topic", [{"topicName": "quiet"}])
+    # With the matching, the ratio is 6 to 7.
+    assert cost("watched", "watched") < 3 * cost("unwatched", "quiet")
+
+
 def test_a_result_of_tiny_rows_takes_little_memory(one_loop):
     def count_rows(limit):
         sql = f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {limit}) SELECT 1 FROM n"

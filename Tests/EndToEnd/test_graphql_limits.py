@@ -189,3 +189,22 @@ def test_the_subscriptions_of_a_slow_client_do_not_count_as_slow_clients(connect
             publisher.publish("t", "x" * 400_000)
             # The client can become congested more than once while the kernel enlarges the socket's buffer.
             assert eventually("the client is congested", lambda: node.metric("roost_slow_consumers_total")) < count
+
+
+def test_all_mutations_of_a_closed_connection_run_although_nobody_reads_their_results(topic):
+    # The results of the first query exceed the limit on unread replies.
+    large = "{%s} fragment A on __Schema {types {name description fields {name description}}}"
+    queries = [large % aliases("__schema {...A}", 20)] * 4
+    count = 200
+    queries += ['mutation {publish(topic: "%s", message: 1) {id}}' % topic] * count
+    operations = [{"type": "subscribe", "id": str(n), "payload": {"query": query}} for n, query in enumerate(queries)]
+    with Cluster(1) as (node,), closing(Wire(node, "/graphql/ws", subprotocol="graphql-transport-ws")) as client:
+        assert node.call("POST", "/api/v1/topics", {"name": topic})[0] == 201
+        client.socket.sendall(masked(0x81, b'{"type":"connection_init"}'))
+        assert client.receive()
+        node.pause()
+        client.socket.sendall(b"".join(masked(0x81, json.dumps(each).encode()) for each in operations))
+        client.close()
+        node.resume()
+        eventually("the session has ended", lambda: node.metric("roost_connections") == 0)
+        assert node.metric("roost_messages_published_total") == count

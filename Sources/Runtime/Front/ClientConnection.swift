@@ -217,7 +217,18 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
         // The socket is closed, but the session still has work to do, so it must still count towards the per-address
         // connection limit. A client behind a proxy stopped being counted when its socket closed, so count it again.
         permit = permit?.countingTowards(address)
+        if hasPostponedWork { stopDeliveries() }
         finishPostponedWork()
+    }
+
+    /// Tells the broker that the sessions are congested. Otherwise, it would match every message against the
+    /// subscriptions of a client that has left, until all its requests have run.
+    ///
+    /// ``isCongested`` stays as it is. The limits on unread output must not stop the client's last requests.
+    private func stopDeliveries() {
+        guard let connection else { return }
+        loop.congested(connection)
+        for branch in branchConnections { loop.congested(branch) }
     }
 
     /// Ends the session after the socket has closed.

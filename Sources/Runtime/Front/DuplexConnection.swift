@@ -412,7 +412,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             branches = open
             // The new session shares the client's socket. If the socket is congested, mark the session as congested
             // too. Its events are then read from the log instead of being delivered live.
-            if isCongested { loop.congested(session) }
+            if isCongested || transport == nil { loop.congested(session) }
         case .requestOn(let branch, let request):
             guard let session = branches?.connection(of: branch) else { return }
             requests.append((connection, Self.rateLimitCharge))
