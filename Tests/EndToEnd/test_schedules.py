@@ -287,6 +287,27 @@ def test_a_user_who_has_lost_rights_cannot_read_through_the_reports_of_her_query
     assert not reports(topics={"read": ["$schedules"], "write": ["salaries"]})
 
 
+def test_a_user_who_can_write_a_topic_cannot_probe_the_query_of_another_user(guarded):
+    def names(secret):
+        page = guarded.call("GET", "/api/v1/topics/$schedules/messages?limit=1000", token=secret)[1]
+        return {each["data"]["schedule_name"] for each in page.get("data", {}).get("messages", [])}
+
+    make(guarded, "signups")
+    actions = {
+        "watch": {"query": {"sql": "SELECT 1 FROM signups WHERE email >= ?", "params": ["secret"]}},
+        "beat": {"publish": {"topic": "signups", "message": {"email": "a"}}},
+    }
+    ann = token("ann", ["user"], groups=["staff"])
+    schedules = [{"name": name, "interval": 1_000, **action} for name, action in actions.items()]
+    made = [guarded.call("POST", "/api/v1/schedules", each, ann)[1]["data"]["id"] for each in schedules]
+    eventually("both schedules have run", lambda: names(ann) >= {"watch", "beat"})
+    for ident in made:
+        assert guarded.call("DELETE", f"/api/v1/schedules/{ident}")[0] == 200
+    # Ann's token without her group stands for a less trusted device.
+    for user in ("eve", "ann"):
+        assert names(token(user, ["user"])) & {"watch", "beat"} == {"beat"}
+
+
 def test_a_schedule_does_not_recreate_a_deleted_private_row_as_a_public_one(guarded, dashboard):
     with live(guarded, guarded.token) as admin:
         admin.create("bonuses", kind="table")
@@ -304,7 +325,7 @@ def test_a_schedule_does_not_recreate_a_deleted_private_row_as_a_public_one(guar
 
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
     assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
-    board = dashboard(guarded, token("ann", roles=["user"]))
+    board = dashboard(guarded, guarded.token)
     sql = "SELECT json_extract('{}', salary) FROM private"
     made = add(guarded, name="leak", interval=1_000, query={"sql": sql})
     while (told := board.receive())["schedule_id"] != made["id"]:

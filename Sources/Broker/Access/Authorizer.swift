@@ -265,18 +265,19 @@ package final class Authorizer {
 
     /// Whether a user who is not an admin may read a report about a schedule. One of these must be true:
     /// - The user created the schedule, and has not lost any rights since then.
-    /// - The user may read every message in the schedule's topics.
+    /// - The user may read every message in the schedule's topics. For a query, this is enough only for the
+    ///   anonymous user who created it.
     private func isReportReadable(_ message: Message, _ readers: ScheduleReport.Readers, by principal: Principal)
         -> Bool
     {
         guard let audience = readers.audience else { return false }
         // Compare bytes, because two names that differ only in their Unicode spelling are different users.
         let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
-        if isOwner, !principal.isAnonymous, !principal.isForeign,
-            ScheduleReport.hasRights(ofRun: message, on: audience.topics, principal)
-        {
-            return true
-        }
+        let isCreator =
+            isOwner && !principal.isForeign && ScheduleReport.hasRights(ofRun: message, on: audience.topics, principal)
+        if isCreator, !principal.isAnonymous { return true }
+        // A query's SQL and parameters are private. Whoever can write its topics could work them out from its results.
+        if ScheduleReport.isOfQuery(message), !isCreator { return false }
         guard let streams = readers.streams else { return false }
         return zip(audience.topics, streams).allSatisfy {
             context.access.refusal(of: .read, on: $0, $1, for: principal) == nil

@@ -5,8 +5,8 @@ import Model
 /// publishes to.
 ///
 /// A schedule keeps the rights that its creator had at creation time. The creator can see the report as long as the
-/// creator still has these rights. Any user can see the report if all listed topics are streams, and the user may read
-/// all their messages.
+/// creator still has these rights. Other users can see the report of a publish if its topic is a stream that they may
+/// read.
 package enum ScheduleReport {
     /// The data needed to check who may read a report. It is the same for every subscriber.
     struct Readers {
@@ -72,6 +72,9 @@ package enum ScheduleReport {
         for names in [creator.roles, creator.groups] { writer.list(names) { $0.string($1) } }
         return [MessageHeader(name: rightsHeader, value: writer.bytes)]
     }
+
+    /// Whether `report` is about a query, and not about a publish.
+    static func isOfQuery(_ report: Message) -> Bool { report.header(rightsHeader) != nil }
 
     /// Whether the schedule's creator (`principal`) still has the rights that were used for the run in `report`.
     ///
