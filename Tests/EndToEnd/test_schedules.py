@@ -237,6 +237,18 @@ def test_a_request_for_one_schedule_does_not_parse_the_others(tmp_path):
         assert for_one < for_all / 4
 
 
+def test_runs_that_outlast_a_stop_do_not_use_its_event_loops():
+    # Parsing these statements takes so long that many runs are still waiting when the node stops.
+    sql = f"SELECT {','.join(f't.c{number:x}' for number in range(2_000))} FROM news t"
+    with Cluster(1) as (node,):
+        for _ in range(400):
+            add(node, name="wide", interval=1_000, query={"sql": sql})
+        before = node.log.read_text().count("a schedule failed")
+        eventually("a schedule has run", lambda: node.log.read_text().count("a schedule failed") > before)
+        assert node.stop() == 0
+        assert "already shut down" not in node.log.read_text()
+
+
 def create_as(node, user):
     """Tries to create a schedule. Returns the status and the response."""
     schedule = {"name": "q", "interval": 3_600_000, "query": {"sql": "SELECT 1"}}

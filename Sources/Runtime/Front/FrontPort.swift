@@ -2,6 +2,7 @@ import Broker
 import Logging
 import Model
 import NIOCore
+import Synchronization
 
 /// Lets other threads run code on an event loop. The calls run in the order in which they were made.
 ///
@@ -25,6 +26,10 @@ package final class FrontPort: MailboxReader {
     let presence: PresenceBacklog
     let fence = DeliveryFence()
     private let memoryLimit: Int?
+    /// Whether the port refuses new tasks. After ``stop()``, the event loop may shut down at any time.
+    private let isStopped = Atomic(false)
+    /// The number of threads that are inside ``enqueue(_:)``.
+    private let enqueuing = Atomic(0)
 
     private init(index: Int, eventLoop: any EventLoop, queueBytes: Int, memoryLimit: Int?) {
         self.index = index
@@ -60,9 +65,19 @@ package final class FrontPort: MailboxReader {
     /// The loop's state. Only code that runs on the loop may use it. Nil after the loop has stopped.
     var confined: FrontLoop? { loop.value }
 
-    /// Schedules `body` on the loop.
+    /// Schedules `task` on the event loop. Returns false instead if the port has stopped, because an event loop that
+    /// has shut down drops its tasks and reports an error.
+    func enqueue(_ task: @escaping @Sendable () -> Void) -> Bool {
+        enqueuing.add(1, ordering: .sequentiallyConsistent)
+        defer { enqueuing.subtract(1, ordering: .sequentiallyConsistent) }
+        guard !isStopped.load(ordering: .sequentiallyConsistent) else { return false }
+        eventLoop.execute(task)
+        return true
+    }
+
+    /// Schedules `body` on the loop. Does nothing if the loop has stopped.
     func run(_ body: @escaping @Sendable (FrontLoop) -> Void) {
-        eventLoop.execute { [loop] in
+        _ = enqueue { [loop] in
             if let loop = loop.value { body(loop) }
         }
     }
@@ -80,7 +95,8 @@ package final class FrontPort: MailboxReader {
     /// Runs `body` on the loop and returns its result; nil if the loop has stopped.
     private func ask<Answer: Sendable>(_ body: @escaping @Sendable (FrontLoop) -> Answer) async -> Answer? {
         await withCheckedContinuation { continuation in
-            eventLoop.execute { [loop] in continuation.resume(returning: loop.value.map(body)) }
+            let isQueued = enqueue { [loop] in continuation.resume(returning: loop.value.map(body)) }
+            if !isQueued { continuation.resume(returning: nil) }
         }
     }
 
@@ -180,14 +196,16 @@ package final class FrontPort: MailboxReader {
         let memory = HandlerGuard(limit: address == nil ? nil : memoryLimit)
         guard memory.allows(requestBytes + earlierBytes) else { return commands.map { _ in HandlerGuard.refusal } }
         let replies: [Reply] = await withCheckedContinuation { continuation in
-            eventLoop.execute { [loop] in
-                guard let loop = loop.value, !loop.isStopping else {
-                    return continuation.resume(returning: commands.map { _ in .refused(.draining) })
-                }
+            let refuse: @Sendable () -> Void = {
+                continuation.resume(returning: commands.map { _ in .refused(.draining) })
+            }
+            let isQueued = enqueue { [loop] in
+                guard let loop = loop.value, !loop.isStopping else { return refuse() }
                 loop.perform(
                     commands, as: principal, from: address, holding: earlierBytes, requestBytes: requestBytes,
                     isClientGone: isClientGone, answer: { continuation.resume(returning: memory.limiting($0)) })
             }
+            if !isQueued { refuse() }
         }
         // Check again, because the caller is about to encode the replies, which can make them several times larger.
         return memory.limiting(replies)
@@ -283,6 +301,9 @@ package final class FrontPort: MailboxReader {
         let closed = await ask { $0.stop() } ?? []
         // Ignore errors: a connection is closed even if its future fails.
         for future in closed { _ = try? await future.get() }
+        isStopped.store(true, ordering: .sequentiallyConsistent)
+        // Let concurrent calls add their tasks first, so that these run before the event loop shuts down.
+        while enqueuing.load(ordering: .sequentiallyConsistent) > 0 { await Task.yield() }
         await withCheckedContinuation { continuation in
             eventLoop.execute { [loop] in
                 loop.value = nil

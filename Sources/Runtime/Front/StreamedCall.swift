@@ -19,7 +19,7 @@ package final class StreamedCall: Sendable {
     ) {
         self.port = port
         (replies, continuation) = AsyncStream.makeStream(of: Reply.self)
-        port.eventLoop.execute { [self] in
+        let isQueued = port.enqueue { [self] in
             // A loop that is stopping has already ended its calls, and would never end this one.
             guard let loop = port.confined, !loop.isStopping else { return continuation.finish() }
             let opened = loop.stream(
@@ -27,6 +27,7 @@ package final class StreamedCall: Sendable {
                 ended: { [continuation] in continuation.finish() })
             connection.withLock { $0 = opened }
         }
+        if !isQueued { continuation.finish() }
     }
 
     /// Waits for the next reply; nil at the end.
