@@ -24,7 +24,8 @@ package final class PusherApp: Sendable {
         package var reportsCounts = false
         package var limits = Limits()
         package var webhook: PusherWebhookTarget?
-        /// The rights that ordinary Roost users have on the app's topics. A user's roles must also allow the operation.
+        /// The rights that ordinary Roost users have on the topics of public channels. They may have fewer on the
+        /// others. A user's roles must also allow the operation.
         package var guestRights = PermissionMask.standard.guest
         /// Whether the key and the secret are public, as they are for the development app. See
         /// ``PusherApp/refusal(given:)``.
