@@ -6,6 +6,7 @@ import os
 
 import pytest
 
+import clock_jumps
 import debian
 from cluster import BINARY, Cluster
 from javascript import Browser, Chromium
@@ -18,6 +19,7 @@ _numbers = itertools.count(1)
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "alone: needs the whole machine; Tools/test runs it after all other tests")
+    config.pluginmanager.register(clock_jumps.Repeater())
 
 
 # The slowest test files, slowest first. They start before all others, so that the run does not end with a long wait for
@@ -143,8 +145,7 @@ def connect_client():
 def pytest_runtest_logreport(report):
     """Prints each failure immediately, because pytest reports the details only at the end of a long run."""
     if report.failed and "PYTEST_XDIST_WORKER" not in os.environ:
-        reason = getattr(getattr(report.longrepr, "reprcrash", None), "message", "").partition("\n")[0]
-        print(f"\nfailed: {report.nodeid} ({report.when}): {reason[:200]}", flush=True)
+        print(f"\nfailed: {report.nodeid} ({report.when}): {clock_jumps.reason_of(report)}", flush=True)
 
 
 def pytest_terminal_summary(terminalreporter):
