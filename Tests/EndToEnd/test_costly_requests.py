@@ -260,6 +260,15 @@ def test_a_list_of_different_names_costs_as_much_as_a_list_of_equal_ones(guarded
     assert different < TOLERANCE * max(equal, 0.05)
 
 
+@pytest.mark.parametrize("path", ["/live", "/ws", "/api/v1/stream"])
+def test_a_large_message_before_authentication_closes_the_connection(guarded, path):
+    with connect(guarded.url + path, compression=None) as socket, pytest.raises(ConnectionClosed) as closed:
+        socket.send(json.dumps({"type": "auth", "method": "auth", "padding": "x" * (20 << 10)}))
+        while True:
+            socket.recv(LIMIT)
+    assert closed.value.rcvd.code == 1009
+
+
 def test_the_filters_of_subscriptions_are_limited_in_bytes(node, connect_client, topic):
     client = connect_client(node, compression=None)
     rooms = [f"{topic}/{number}" for number in range(100)]

@@ -1,6 +1,6 @@
 """Ends sessions while answers are outstanding. The test stops the node's log thread, so no answer can arrive early.
 
-Other tests do this for REST, GraphQL and MQTT."""
+Other tests do this for REST and for GraphQL over HTTP."""
 
 import json
 import select
@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
+import mqtt
 from cluster import Cluster, eventually
 from crowd import connection, reset, upgrade
 from live import live
@@ -20,6 +21,7 @@ from wire import masked
 
 MARK = "the-answer"
 SQL = {"sql": "SELECT text FROM stored"}
+HISTORY = {"query": '{ history(topic: "stored") { messages { data } } }'}
 RECOVERY = {"subs": {"stored": {"recover": True}}}
 # For each protocol: a path, and the messages to send. `None` means an event stream. Every answer contains MARK.
 REQUESTS = {
@@ -36,7 +38,9 @@ REQUESTS = {
         "/connection/websocket", [{"id": 1, "connect": {}}, {"id": 2, "history": {"channel": "stored", "limit": 1}}],
     ),
     "centrifugo-events": (f"/connection/uni_sse?cf_connect={quote(json.dumps(RECOVERY))}", None),
+    "graphql": ("/graphql/ws", [{"type": "connection_init"}, {"type": "subscribe", "id": "1", "payload": HISTORY}]),
 }  # fmt: skip
+HEADERS = {"/graphql/ws": ["Sec-WebSocket-Protocol: graphql-transport-ws"]}
 
 
 class Session:
@@ -44,8 +48,10 @@ class Session:
 
     def __init__(self, stack, node, path, messages):
         self.socket, self.received = stack.enter_context(connection(node)), b""
-        is_stream = messages is None
-        self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode() if is_stream else upgrade(node, path))
+        if messages is None:
+            self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        else:
+            self.socket.sendall(upgrade(node, path, *HEADERS.get(path, [])))
         if messages:
             self.read_until("\r\n\r\n")
         for number, message in enumerate(messages or []):
@@ -101,4 +107,29 @@ def test_sessions_that_end_before_their_answers_leave_nothing_behind(protocol):
         stack.close()
         for metric in ("roost_connections", "roost_subscriptions", "roost_queries"):
             eventually(f"{metric} is 0", lambda: node.metric(metric) == 0)
+        assert node.stop() == 0, node.tail()
+
+
+@pytest.mark.parametrize("qos", [1, 2])
+def test_mqtt_sessions_that_end_before_their_acknowledgements_leave_nothing_behind(qos):
+    with Cluster(1) as (node,):
+        with live(node) as reader:
+            reader.create("stored")
+            reader.subscribe("stored")
+            aborting, closing, staying = clients = [mqtt.Client(node) for _ in range(3)]
+            (log_thread,) = named_threads(node, "roost-log")
+            with frozen(log_thread, is_loop=False):
+                for number, client in enumerate(clients, start=1):
+                    client.send(client.packets.publish("stored", b"%d" % number, qos, id=number))
+                reader.take(len(clients))
+                reset(aborting.socket)
+                aborting.close()
+                closing.send(mqtt.packet(mqtt.DISCONNECT))
+                closing.close()
+                eventually("two sessions are left", lambda: len(listed(node)) == 2)
+                assert not select.select([staying.socket], [], [], 0)[0]
+            assert staying.expect(mqtt.PUBACK if qos == 1 else mqtt.PUBREC)[:2] == b"\0\3"
+            assert len(reader.history("stored")) == len(clients)
+            staying.disconnect()
+        eventually("no connection is left", lambda: node.metric("roost_connections") == 0)
         assert node.stop() == 0, node.tail()

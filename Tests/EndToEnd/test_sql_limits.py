@@ -254,6 +254,7 @@ def test_open_cursors_count_towards_the_memory_of_a_query(guarded):
         ("SELECT " + ", ".join(f"t{n}.a" for n in range(2_000)) + " FROM " + ", ".join(f"t{n}" for n in range(2_000)), "more than 64 tables"),
         ("SELECT '" + "a" * 900_000 + "'", "at most 65536"),
         ("SELECT " + ", ".join(["zeroblob(1000000)"] * 10), "a row of the result"),
+        ("SELECT instr(zeroblob(8000000), zeroblob(4000000) || x'01')", "larger than the limit of 2097152 bytes"),
     ],
 )
 def test_the_error_names_the_forbidden_part_of_a_query(guarded, sql, words):

@@ -1,14 +1,17 @@
 """Attacks the ports that nodes use to talk to each other. The attacker does not know the cluster key. The cluster must
 continue to work."""
 
+import json
 import os
 import socket
 import threading
-from contextlib import ExitStack, suppress
+import uuid
+from contextlib import ExitStack, closing, suppress
 
 from bystanders import memory
 from cluster import LIMIT, Cluster, eventually
 from live import live
+from wire import Wire
 
 # The first bytes that a nanomsg sender sends. Nodes used to keep a connection open forever if it sent nothing else.
 GREETING = b"\0SP\0\0\x50\0\0"
@@ -146,6 +149,24 @@ def test_replication_works_with_ten_thousand_long_filters_after_a_restart():
         with live(cluster[0]) as publisher:
             publish_replicated(publisher, 20)
         cluster.await_equal_vectors()
+
+
+def test_replication_works_with_fifty_thousand_followed_rooms_after_a_restart():
+    def requests(method, rooms, **options):
+        return [json.dumps({"id": 1, "method": method, "attributes": {"topicName": each, **options}}) for each in rooms]
+
+    with Cluster(2) as cluster, live(cluster[0]) as publisher, ExitStack() as followers:
+        publisher.create("news")
+        for _ in range(50):
+            wire = followers.enter_context(closing(Wire(cluster[0])))
+            rooms = [f"rooms/{uuid.uuid4()}" for _ in range(1_000)]
+            wire.write_all(requests("create-topic", rooms, durability="memory"))
+            wire.write_all(requests("subscribe", rooms))
+        cluster[1].kill()
+        cluster[1].start()
+        cluster.await_members(2)
+        publish_replicated(publisher, 20)
+        assert cluster[0].metric("roost_subscriptions") == 50_000
 
 
 def test_incomplete_frames_without_the_cluster_key_take_little_memory():
