@@ -320,6 +320,29 @@ def test_a_user_who_can_write_a_topic_cannot_probe_the_query_of_another_user(gua
         assert names(token(user, ["user"])) & {"watch", "beat"} == {"beat"}
 
 
+def test_the_size_of_a_report_does_not_reveal_the_result_of_its_query(guarded):
+    def size_of_report(wanted):
+        def read():
+            text = re.search(r'\{"schedule_id".*?\}', socket.recv(LIMIT))
+            is_wanted = text and json.loads(text[0]).items() >= (wanted | {"schedule_id": made["id"]}).items()
+            return is_wanted and len(text[0])
+
+        return eventually(f"a report has {wanted}", read)
+
+    topic = "guesses" * 36
+    make(guarded, topic)
+    made = add(guarded, name="sized", interval=1_000, query={"sql": f"SELECT 1 FROM {topic}"})
+    eventually("there are reports", lambda: guarded.call("GET", "/api/v1/topics/$schedules")[0] == 200)
+    with connect(f"{guarded.url}/live?token={guarded.token}&topics=$schedules") as socket:
+        size = size_of_report({"rows_returned": 0})
+        for _ in range(10):
+            guarded.call("POST", f"/api/v1/topics/{topic}/messages", {"message": 1})
+        assert size_of_report({"rows_returned": 10}) == size
+        assert guarded.call("DELETE", f"/api/v1/topics/{topic}")[0] == 200
+        assert size_of_report({"code": "TABLE_NOT_FOUND"}) == size
+    assert guarded.call("DELETE", f"/api/v1/schedules/{made['id']}")[0] == 200
+
+
 def test_a_schedule_does_not_recreate_a_deleted_private_row_as_a_public_one(guarded, dashboard):
     with live(guarded, guarded.token) as admin:
         admin.create("bonuses", kind="table")

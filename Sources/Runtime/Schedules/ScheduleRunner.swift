@@ -19,6 +19,11 @@ final class ScheduleRunner: Sendable {
     /// statement takes tens of milliseconds, and many schedules can be due at once.
     private let parsingQueue = DispatchQueue(label: "roost.schedules")
 
+    /// The space that the report of a query has for its row count and its error, in bytes. An error that does not fit
+    /// is replaced with `hiddenReason`.
+    private static let resultBytes = 256
+    private static let hiddenReason = "the query failed: run it yourself to see why"
+
     init(engine: Engine) {
         self.engine = engine
         scheduler = Mutex(Scheduler(own: engine.identity.id))
@@ -180,7 +185,7 @@ final class ScheduleRunner: Sendable {
                 if case .limit(let limit) = chunk.end { outcome.refusal = .queryWrong(limit.sentence) }
             // Replace the error text. It can quote values and field names that readers of `$schedules` might not be
             // allowed to see.
-            case .refused(.queryWrong): outcome.refusal = .queryWrong("the query failed: run it yourself to see why")
+            case .refused(.queryWrong): outcome.refusal = .queryWrong(Self.hiddenReason)
             case .refused(let refusal): outcome.refusal = refusal
             default: outcome.refusal = .internal("the broker sent an unexpected reply")
             }
@@ -219,8 +224,8 @@ final class ScheduleRunner: Sendable {
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
         var publish = Command.Publish(
-            topic: topic, payload: Self.text(firing, outcome, node: engine.identity.name), event: "schedule_executed",
-            key: firing.schedule.id, messageID: firing.schedule.firingID(due: firing.due))
+            topic: topic, payload: Self.paddedText(firing, outcome, node: engine.identity.name),
+            event: "schedule_executed", key: firing.schedule.id, messageID: firing.schedule.firingID(due: firing.due))
         // Add headers only if every live node supports them. Otherwise the message would be refused.
         if engine.ledger.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes {
             publish.headers = ScheduleReport.headers(for: firing.schedule.action, of: firing.schedule.creator)
@@ -234,7 +239,23 @@ final class ScheduleRunner: Sendable {
             "the result of a schedule could not be published", metadata: ["reason": "\(refusal.sentence)"])
     }
 
-    private static func text(_ firing: Scheduler.Firing, _ outcome: Outcome, node: String) -> [UInt8] {
+    /// Returns the JSON of a report. All reports of one query have the same size, whatever its result.
+    ///
+    /// Other users cannot read these reports, but they can measure them by where a page of `$schedules` ends. With the
+    /// number of digits in `rows_returned`, a user who can write to the query's topic could work out its parameters.
+    private static func paddedText(_ firing: Scheduler.Firing, _ outcome: Outcome, node: String) -> [UInt8] {
+        var json = text(firing, outcome, node: node)
+        guard case .query = firing.schedule.action else { return json }
+        let size = text(firing, Outcome(topics: outcome.topics), node: node).count + resultBytes
+        if json.count > size { json = text(firing, outcome, node: node, reason: hiddenReason) }
+        json.insert(contentsOf: repeatElement(UInt8(ascii: " "), count: max(0, size - json.count)), at: json.count - 1)
+        return json
+    }
+
+    /// - Parameter reason: replaces the text of the error, if the run has failed.
+    private static func text(
+        _ firing: Scheduler.Firing, _ outcome: Outcome, node: String, reason: String? = nil
+    ) -> [UInt8] {
         var writer = JSONWriter()
         writer.beginObject()
         writer.key("schedule_id")
@@ -259,7 +280,7 @@ final class ScheduleRunner: Sendable {
         writer.endArray()
         if let refusal = outcome.refusal {
             writer.key("error")
-            writer.string(refusal.sentence)
+            writer.string(reason ?? refusal.sentence)
             writer.key("code")
             writer.string(refusal.code)
         }
