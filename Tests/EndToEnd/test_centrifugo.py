@@ -36,6 +36,7 @@ def in_event_loop(test):
 def nodes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("centrifugo")
     settings = 'loops: 2\nroles:\n  centrifugo: {read: ["notes/#"], write: ["rpc/#", "notes/#"]}\n'
+    settings += '  creator: {create: ["$centrifugo"]}\n'
     settings += 'topics:\n  diary: {permission: owner}\npusher:\n  2: {key: k, secret: s, private-prefix: "shop/"}\n'
     with Cluster(3, *flags(folder), *auth_flags(folder, settings), token=ADMIN) as cluster:
         await_links(cluster)
@@ -223,7 +224,7 @@ def test_a_namespace_does_not_open_private_topics_tables_or_pusher_channels(node
 
 
 def test_a_user_cannot_take_over_a_channel_of_a_namespace(nodes, name):
-    with live(nodes[0], token("eve", ["user"])) as user:
+    with live(nodes[0], token("eve", ["user", "creator"])) as user:
         for topic in (f"plain:{name}", f"%24plain:{name}"):
             with pytest.raises(Refused, match="PERMISSION_DENIED"):
                 user.create(topic, permission=127 << 7)

@@ -35,11 +35,18 @@ package struct Grant: Equatable, Sendable {
         personalFilters = personal
     }
 
-    fileprivate func allows(_ action: AccessAction, _ name: TopicName, _ principal: Principal, role: String) -> Bool {
+    /// - Parameter isRestrictedChannel: whether the topic is one of the ``RestrictedChannels``.
+    fileprivate func allows(
+        _ action: AccessAction, _ name: TopicName, isRestrictedChannel: Bool, _ principal: Principal, role: String
+    ) -> Bool {
         guard actions.contains(action) else { return false }
-        if filters.contains(where: { $0.surelyMatches(name) }) { return true }
+        if filters.contains(where: { isRestrictedChannel ? $0.matches(restricted: name) : $0.surelyMatches(name) }) {
+            return true
+        }
         guard !principal.isForeign || role == AccessPolicy.centrifugo else { return false }
-        return personalFilters.contains { $0.matches(name, for: principal) }
+        return personalFilters.contains {
+            (!isRestrictedChannel || $0.startsWithLiteral) && $0.matches(name, for: principal)
+        }
     }
 
     /// Whether this grant allows `monitor` on at least one topic.
@@ -94,6 +101,8 @@ package struct AccessPolicy: Equatable, Sendable {
     package let topicRules: [TopicRule]
     /// The topic names that belong to Pusher apps and Centrifugo namespaces.
     package var reservations: [TopicReservation] = []
+    /// The channels that a role for `#` does not include; nil if the node has no Centrifugo configuration file.
+    package var restrictedChannels: RestrictedChannels?
 
     package init(roles: [String: [Grant]], topicRules: [TopicRule] = []) {
         self.roles = roles
@@ -294,8 +303,11 @@ package struct AccessPolicy: Equatable, Sendable {
             if name == .audit {
                 return action == .read && grants(of: principal).contains { $0.allowsReadingAuditLog }
             }
+            let isRestrictedChannel = restrictedChannels?.contains(name) ?? false
             return principal.roles.contains { role in
-                roles[role]?.contains { $0.allows(action, name, principal, role: role) } ?? false
+                roles[role, default: []].contains {
+                    $0.allows(action, name, isRestrictedChannel: isRestrictedChannel, principal, role: role)
+                }
             }
         }
     }

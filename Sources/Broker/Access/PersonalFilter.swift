@@ -5,8 +5,8 @@ package struct PersonalFilter: Equatable, Sendable {
     private static let placeholder = "{sub}"
 
     private let levels: [Substring]
-    /// Whether the filter can match system topics. False if its first level is a wildcard or `{sub}`.
-    private let isForSystem: Bool
+    /// False if the first level is a wildcard or `{sub}`. Such a filter matches no system topics.
+    let startsWithLiteral: Bool
 
     /// Parses a filter. Returns nil if no level of `text` is the placeholder `{sub}`.
     ///
@@ -16,7 +16,7 @@ package struct PersonalFilter: Equatable, Sendable {
         guard levels.contains(Substring(Self.placeholder)) else { return nil }
         _ = try TopicFilter(levels.map { $0 == Self.placeholder ? "x" : $0 }.joined(separator: "/"))
         self.levels = levels
-        isForSystem = levels[0] != "+" && levels[0] != Self.placeholder
+        startsWithLiteral = levels[0] != "+" && levels[0] != Self.placeholder
     }
 
     /// The filter as written in the configuration.
@@ -25,7 +25,7 @@ package struct PersonalFilter: Equatable, Sendable {
     /// Whether the filter matches a topic for this user. `{sub}` matches a single level that equals the user's name.
     /// The user's name is never treated as a pattern, so a user named `ann/#` gains no extra access.
     func matches(_ name: TopicName, for principal: Principal) -> Bool {
-        guard !principal.isAnonymous, !principal.user.isEmpty, isForSystem || !name.isSystem else { return false }
+        guard !principal.isAnonymous, !principal.user.isEmpty, startsWithLiteral || !name.isSystem else { return false }
         let given = name.text.topicLevels
         for (index, level) in levels.enumerated() {
             if level == "#" { return true }

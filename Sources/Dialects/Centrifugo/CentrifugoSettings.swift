@@ -53,6 +53,17 @@ package struct CentrifugoSettings: Sendable {
                 prefix: CentrifugoChannel.escapingDollar(in: $0), includesDeeperLevels: true, owner: Self.serverUser)
         }
     }
+
+    /// The channels to which not every user may subscribe; nil if the node has no Centrifugo configuration. This leaves
+    /// out plain names such as `orders`, because they look like any other topic.
+    package var restrictedChannels: RestrictedChannels? {
+        guard let namespaces else { return nil }
+        let closed = namespaces.filter { !$0.key.isEmpty && !$0.value.options.contains(.subscribeForClient) }
+        let userLimited = namespaces.filter { $0.value.options.contains(.allowUserLimitedChannels) }
+        let prefixes = [privatePrefix, personalPrefix ?? ""] + closed.keys.sorted().map { "\($0):" }
+        return RestrictedChannels(
+            prefixes: prefixes.map(CentrifugoChannel.escapingDollar), userLimitedNamespaces: userLimited.keys.sorted())
+    }
 }
 
 /// The options of the channels in one namespace.

@@ -21,6 +21,13 @@ extension TopicName {
         try self.init(text.isComposed ? text : Self.escape(whole, includingNonASCII: true))
     }
 
+    /// The ways in which ``init(escaping:)`` can spell the start of a name, in UTF-8. Whether it escapes non-ASCII
+    /// characters depends on the rest of the name.
+    package static func escapedSpellings(of prefix: String) -> [[UInt8]] {
+        let spellings = [false, true].map { Array(escape(Array(prefix.utf8), includingNonASCII: $0).utf8) }
+        return spellings[0] == spellings[1] ? [spellings[0]] : spellings
+    }
+
     /// Escapes all levels of a name, and shortens the result if it is too long.
     private static func escape(_ whole: [UInt8], includingNonASCII: Bool) -> String {
         // Escape only the first 256 code points. They alone exceed the maximum length of a topic name, so the rest

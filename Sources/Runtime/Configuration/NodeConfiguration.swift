@@ -210,6 +210,7 @@ package struct NodeConfiguration: Sendable {
         for index in pusherApps.indices { pusherApps[index].guestRights = defaultPermission.guest }
         centrifugo.reserveTopics(of: pusherApps)
         access.reservations = pusherApps.flatMap(\.reservations) + centrifugo.settings.reservations
+        access.restrictedChannels = centrifugo.settings.restrictedChannels
         try validate(isInsecureAllowed: try reader.flag(.insecureBind) ?? false)
     }
 

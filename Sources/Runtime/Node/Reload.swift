@@ -47,9 +47,13 @@ struct Reload: Sendable {
         users.replace(authentication.users)
         isAuthenticationOff.replace(authentication.isOff)
         record(from: before.users, to: authentication.users)
-        record(from: access.value, to: configuration.access)
-        access.replace(configuration.access)
-        for port in front.ports { port.setAccess(configuration.access) }
+        // Pusher apps and Centrifugo namespaces change only at a restart, so their channels must stay protected.
+        var policy = configuration.access
+        policy.reservations = started.access.reservations
+        policy.restrictedChannels = started.access.restrictedChannels
+        record(from: access.value, to: policy)
+        access.replace(policy)
+        for port in front.ports { port.setAccess(policy) }
         if let security { front.setSecurity(security) }
         logger.notice(
             "configuration reloaded",

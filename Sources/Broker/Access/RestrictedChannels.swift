@@ -1,0 +1,52 @@
+import Model
+
+/// The topics of the Centrifugo channels that are not open to all of the application's users, such as personal
+/// channels.
+///
+/// Roles treat these topics like system topics: a filter that starts with a wildcard does not include them. Otherwise,
+/// the role `user` could read them through any other protocol. The check depends only on the name, so it does not
+/// matter who created the topic, or when.
+package struct RestrictedChannels: Equatable, Sendable {
+    /// In a role, this filter stands for all restricted channels. `$centrifugo/chat` stands for those whose names
+    /// start with `chat:`.
+    fileprivate static let roleFilter = "$centrifugo"
+    /// The `#` in a channel such as `dialog#ann,bob`, as it appears in the topic's name.
+    private static let userListMark = Array("%23".utf8)
+
+    private let prefixes: [[UInt8]]
+    private let userLimitedNamespaces: [[UInt8]]
+
+    /// - Parameters:
+    ///   - prefixes: all channels with these prefixes are restricted. An empty prefix is ignored, because it would
+    ///     include every topic.
+    ///   - userLimitedNamespaces: in these namespaces, the channels with `#` in their names are restricted. An empty
+    ///     name stands for the channels without a namespace.
+    package init(prefixes: [String], userLimitedNamespaces: [String]) {
+        self.prefixes = prefixes.filter { !$0.isEmpty }.flatMap(TopicName.escapedSpellings)
+        self.userLimitedNamespaces = userLimitedNamespaces.flatMap(TopicName.escapedSpellings)
+    }
+
+    func contains(_ name: TopicName) -> Bool {
+        guard !name.isSystem else { return false }
+        var text = name.composed.text
+        return text.withUTF8 { bytes in
+            if prefixes.contains(where: { bytes.starts(with: $0) }) { return true }
+            guard bytes.contains(UInt8(ascii: "%")) else { return false }
+            let namespace = bytes[..<(bytes.firstIndex(of: UInt8(ascii: ":")) ?? 0)]
+            guard userLimitedNamespaces.contains(where: { $0.elementsEqual(namespace) }) else { return false }
+            // A shortened name may have lost its list of users.
+            return name.mayHideLevels || bytes.indices.contains { bytes[$0...].starts(with: Self.userListMark) }
+        }
+    }
+}
+
+extension TopicFilter {
+    /// Whether this filter of a role includes a topic that is one of the ``RestrictedChannels``.
+    func matches(restricted name: TopicName) -> Bool {
+        let levels = text.topicLevels
+        guard levels[0] == RestrictedChannels.roleFilter else {
+            return levels[0] != "#" && levels[0] != "+" && surelyMatches(name)
+        }
+        return levels.count == 1 || levels.count == 2 && name.composed.text.utf8.starts(with: "\(levels[1]):".utf8)
+    }
+}

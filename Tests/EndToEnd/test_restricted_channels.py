@@ -1,0 +1,116 @@
+"""Tests that a role for `#` does not open restricted Centrifugo channels to the clients of other protocols."""
+
+import copy
+import signal
+
+import pytest
+
+from centrifugo import CONFIGURATION, flags, publish
+from cluster import Cluster, eventually
+from live import Refused, live
+from tokens import auth_flags, token
+
+ADMIN, EVE = token("root", ["admin"]), token("eve", ["user"])
+ROLES = """roles:
+  archive: {read: ["$centrifugo"]}
+  named: {read: ["closed:plans", "closed:a/{sub}"]}
+  team: {read: ["$centrifugo/team"], write: ["$centrifugo/team"], create: ["$centrifugo/team"]}
+  wide: {read: ["+", "+/#", "{sub}/#"]}
+"""
+RESTRICTED = [
+    "$salaries", "$small:salaries", "closed:plans", "closed:a/b", "small:#ann", "dialog#ann,bob", "dialog#eve",
+    ":dialog#ann", "," * 100 + "#ann", "Kö:a", "Kö:e\N{COMBINING ACUTE ACCENT}", "team:a#ann", "teams#ann",
+]  # fmt: skip
+OPEN = ["news", "small:news", "small:a#ann", "100%23", "team:a"]
+
+
+def start(folder, **channel_options):
+    configuration = copy.deepcopy(CONFIGURATION)
+    configuration["client"]["subscribe_to_user_personal_channel"]["personal_channel_namespace"] = "small"
+    team = {"name": "team", "allow_subscribe_for_client": True, "allow_user_limited_channels": True}
+    configuration["channel"]["namespaces"] += [{"name": "Kö"}, team]
+    configuration["channel"] |= channel_options
+    return Cluster(1, *flags(folder, configuration), *auth_flags(folder, ROLES), token=ADMIN)
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with start(tmp_path_factory.mktemp("restricted")) as (node,):
+        yield node
+
+
+@pytest.fixture(scope="module")
+def topics(server):
+    """Publishes each channel's name to the channel, and returns the topic of each channel."""
+    with live(server, ADMIN) as admin:
+        admin.subscribe("#")
+        for channel in RESTRICTED + OPEN:
+            publish(server, channel, channel)
+        return {each["data"]: each["topic"] for each in admin.take(len(RESTRICTED + OPEN))}
+
+
+def may_read(client, topic):
+    try:
+        client.history(topic)
+        return True
+    except Refused as refusal:
+        assert refusal.code == "PERMISSION_DENIED"
+        return False
+
+
+@pytest.mark.parametrize(
+    "user, role, expected",
+    [("eve", "user", OPEN), ("closed:plans", "wide", OPEN), ("b", "named", ["closed:plans", "closed:a/b"]),
+     ("eve", "team", ["team:a#ann"]), ("eve", "archive", RESTRICTED)],
+)  # fmt: skip
+def test_a_role_must_name_restricted_channels(server, topics, user, role, expected):
+    with live(server, token(user, [role])) as client:
+        assert {channel for channel, topic in topics.items() if may_read(client, topic)} == set(expected)
+
+
+def test_a_wildcard_subscription_leaves_them_out(server, topics):
+    with live(server, EVE) as eve:
+        assert set(eve.subscribe("#")["cursor"]) == {topics[channel] for channel in OPEN}
+        for channel in RESTRICTED + ["$new", "news"]:
+            publish(server, channel, channel)
+        assert eve.event()["data"] == "news"
+
+
+def test_a_query_cannot_read_them(server, topics):
+    def status(secret):
+        return server.call("POST", "/api/v1/query", {"sql": 'SELECT * FROM "closed:plans"'}, secret)[0]
+
+    assert (status(ADMIN), status(EVE)) == (200, 404)
+
+
+@pytest.mark.parametrize("topic", ["small:%23ann", "small:%23nobody", "\N{KELVIN SIGN}ö:a"])
+def test_a_user_cannot_use_them_or_tell_whether_they_exist(server, topics, topic):
+    with live(server, EVE) as eve:
+        for use in (eve.create, eve.subscribe, eve.history, lambda name: eve.publish(name, "forged")):
+            with pytest.raises(Refused, match="PERMISSION_DENIED"):
+                use(topic)
+
+
+def test_a_service_can_create_and_write_the_channels_of_its_namespace(server, topics):
+    with live(server, token("service", ["team"])) as service:
+        service.create("team:b%23ann")
+        service.publish("team:b%23ann", 1, ack="stored")
+        assert may_read(service, "team:b%23ann")
+
+
+@pytest.mark.parametrize("prefix, is_restricted", [("secret-", True), ("", False)])
+def test_a_custom_private_prefix_applies_unless_it_would_include_all_topics(tmp_path, prefix, is_restricted):
+    with start(tmp_path, private_prefix=prefix) as (node,), live(node, EVE) as eve:
+        publish(node, "secret-plans", 1)
+        assert may_read(eve, "secret-plans") != is_restricted
+
+
+def test_a_reload_does_not_open_the_channels_that_the_node_still_serves(tmp_path):
+    with start(tmp_path) as (node,), live(node, token("eve", ["late"])) as eve:
+        for channel in ("news", "closed:plans"):
+            publish(node, channel, 1)
+        flags(tmp_path, {"http_api": CONFIGURATION["http_api"]})
+        auth_flags(tmp_path, ROLES + '  late: {read: ["#"]}\n')
+        node.process.send_signal(signal.SIGHUP)
+        eventually("the new role applies", lambda: may_read(eve, "news"))
+        assert not may_read(eve, "closed:plans")
