@@ -148,7 +148,8 @@ class Client(threading.Thread):
             if self.inputs.secret and self.inputs.often(0.95):
                 headers["Authorization"] = f"Bearer {quoted(self.inputs.token())}"
             fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-            head = f"{method} {target} HTTP/1.1\r\nHost: x\r\n{fields}Content-Length: {len(body)}\r\n\r\n".encode()
+            start = f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n"
+            head = f"{start}{fields}Content-Length: {len(body)}\r\n\r\n".encode()
             self._note(endpoint, head + body)
             wire.sendall(head + body)
             if self.inputs.often(0.8):
@@ -156,7 +157,7 @@ class Client(threading.Thread):
 
     def _stream(self, wire, endpoint, _):
         token = self._token().removeprefix("?")
-        head = f"GET /events?{self.inputs.stream()}&{token} HTTP/1.1\r\nHost: x\r\n"
+        head = f"GET /events?{self.inputs.stream()}&{token} HTTP/1.1\r\nHost: localhost\r\n"
         if self.inputs.often(0.2):
             head += f"Last-Event-ID: {quoted(self.inputs.text())[:10_000]}\r\n"
         self._note(endpoint, head)
@@ -168,7 +169,7 @@ class Client(threading.Thread):
         if endpoint.endswith("sse"):
             target = f"{endpoint}?cf_connect={quoted(written(next(commands)['connect']))}"
             self._note(endpoint, target)
-            wire.sendall(f"GET {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+            wire.sendall(f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
             return self._drain(wire, 0.2)
         is_binary = self.inputs.often(0.3)
         wire.sendall(upgrade(self.node, endpoint + ("?format=protobuf" if is_binary else "")))

@@ -175,7 +175,7 @@ def test_a_slow_stream_receives_the_remaining_messages_from_the_log(node, connec
     with socket.socket() as slow:
         slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         slow.connect((host, int(port)))
-        slow.sendall(f"GET /events?topics={urllib.parse.quote(topic)} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+        slow.sendall(f"GET /events?topics={urllib.parse.quote(topic)} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         slow.settimeout(LIMIT)
         held = bytearray()
         while b"\nid: " not in held:

@@ -189,7 +189,7 @@ def test_a_slowloris_attack_times_out_and_does_not_block_new_clients():
         def loris():
             def talk():
                 # Sends the HTTP headers one byte at a time, and never completes them.
-                came = yield b"GET /live HTTP/1.1\r\nHost: x\r\nX-Slow: "
+                came = yield b"GET /live HTTP/1.1\r\nHost: localhost\r\nX-Slow: "
                 assert came == b"", came
                 ends["closed"] += 1
 
@@ -376,7 +376,7 @@ def test_clients_that_subscribe_and_disconnect_leave_nothing_behind(node):
 def test_pipelined_requests_of_closed_connections_do_not_block_others(node):
     # When a connection closes, the node can still read thousands of requests from the kernel's buffer. Nobody waits for
     # the responses.
-    requests = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n" * 20_000
+    requests = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n" * 20_000
     host, port = node.front.split(":")
     with Bystanders(node):
         connections = []

@@ -1,5 +1,5 @@
 """Tests the protection against DNS rebinding. A node without authentication answers only if the Host header is an IP
-address, or a name that no public website can have."""
+address, or one of its own names."""
 
 import json
 from pathlib import Path
@@ -68,8 +68,11 @@ def test_addresses_and_names_of_this_machine_are_accepted(node):
         host = f"{name}:{port(node)}"
         for lines in ([], [f"Origin: http://{host}"]):
             assert ask(node, host, "GET", "/api/v1/topics", *lines)[0] == 200, (host, lines)
-    # Containers use service names such as `roost`, which have no dot.
-    assert ask(node, f"roost:{port(node)}")[0] == 200
+
+
+def test_a_page_on_the_local_network_cannot_read_by_rebinding_a_name_without_a_dot(node):
+    for name in ("printer", "printer."):
+        assert ask(node, f"{name}:{port(node)}")[0] == 403
 
 
 def test_names_that_are_configured_are_accepted():

@@ -94,7 +94,7 @@ def test_an_upgrade_can_follow_other_requests_on_the_same_connection(secure):
     host, port = secure.address.split(":")
     with socket.create_connection((host, int(port)), timeout=LIMIT) as plain:
         with secure.authority.context().wrap_socket(plain, server_hostname=host) as tls:
-            tls.sendall(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n" * 2 + UPGRADE)
+            tls.sendall(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n" * 2 + UPGRADE)
             seen = b""
             while b'"type":"session"' not in seen:
                 part = tls.recv(65_536)
@@ -104,8 +104,8 @@ def test_an_upgrade_can_follow_other_requests_on_the_same_connection(secure):
 
 
 UPGRADE = (
-    b"GET /live HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
-    b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    b"GET /live HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+    b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
 )
 
 

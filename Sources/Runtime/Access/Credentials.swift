@@ -101,10 +101,10 @@ package final class Authentication: Sendable {
     /// - The host is listed in ``hosts``, or is an IP address or `localhost`.
     /// - The request comes from a web page whose origin is a loopback address or is allowed by ``origins``. It is not
     ///   enough that the origin matches the `Host` header.
-    /// - The request has no `Origin` header (the client is not a web page), and the host name has no dot.
+    /// - The request has no `Origin` header, the host name has no dot, and other machines can reach the node.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }
-        guard let origin else { return HostNames.isLocalName(host) }
+        guard let origin else { return hosts.accepts(localName: host) }
         return allows(origin: origin, host: nil)
     }
 

@@ -11,12 +11,17 @@ import Model
 package struct HostNames: Sendable {
     private let names: Set<String>
     private let acceptsAll: Bool
+    private let acceptsLocalNames: Bool
 
     /// Accepts every name; for nodes behind a proxy that checks `Host` itself.
     package static let all = HostNames(["*"])
 
-    /// - Parameter names: host names or origins, case-insensitive; `*` accepts every name.
-    package init(_ names: some Sequence<String>) {
+    /// - Parameters:
+    ///   - names: host names or origins, case-insensitive; `*` accepts every name.
+    ///   - acceptsLocalNames: whether clients may use any name without a dot. Pass false if no other machine can reach
+    ///     the node, because an attacker on the local network can rebind such a name.
+    package init(_ names: some Sequence<String>, acceptsLocalNames: Bool = true) {
+        self.acceptsLocalNames = acceptsLocalNames
         self.names = Set(names.map(Self.canonical))
         acceptsAll = self.names.contains("*")
     }
@@ -33,9 +38,9 @@ package struct HostNames: Sendable {
             || names.contains(name)
     }
 
-    /// Whether the name in a `Host` header has no dot. Containers, Kubernetes services and machines on a local network
-    /// have such names, but websites do not.
-    static func isLocalName(_ host: String) -> Bool { !canonical(host).contains(".") }
+    /// Whether the name in a `Host` header has no dot, and such names are accepted. Containers, Kubernetes services and
+    /// machines on a local network have such names, but public websites do not.
+    func accepts(localName host: String) -> Bool { acceptsLocalNames && !Self.canonical(host).contains(".") }
 
     /// Extracts the host from `HOST`, `HOST:PORT` or `SCHEME://HOST:PORT`. The result is in lower case, without
     /// brackets or a trailing dot.

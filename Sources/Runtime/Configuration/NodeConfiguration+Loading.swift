@@ -54,7 +54,9 @@ extension Authentication {
                 keys: keys, defaultRole: configuration.tokenRole, parties: configuration.tokenParties),
             minter: minter, users: users,
             anonymousRole: configuration.anonymousRole, origins: configuration.origins,
-            hosts: HostNames(configuration.hosts + configuration.ownHosts + configuration.origins),
+            hosts: HostNames(
+                configuration.hosts + configuration.ownHosts + configuration.origins,
+                acceptsLocalNames: !configuration.listensOnlyOnLoopback),
             loginLifetime: configuration.loginLifetime)
     }
 }

@@ -13,6 +13,8 @@ package struct NodeConfiguration: Sendable {
     package let listen: HostPort
     /// The address for clients with TLS; nil, the default, for none.
     package let tlsListen: HostPort?
+    /// Whether `listen` and `tlsListen` are loopback addresses, which other machines cannot reach.
+    let listensOnlyOnLoopback: Bool
     package let tlsCertificateFile: String?
     package let tlsKeyFile: String?
     /// The CA certificates that sign the clients' certificates.
@@ -170,9 +172,9 @@ package struct NodeConfiguration: Sendable {
         cookieName = reader.text(.cookie) ?? "token"
         trustedProxies = try reader.blocks(.trustedProxies) ?? []
         loginLifetime = .seconds(3_600 * (try reader.number(.loginHours, in: 1...8_760) ?? 12))
-        let isLocal = [listen, tlsListen].allSatisfy { $0?.isLoopback ?? true }
+        listensOnlyOnLoopback = [listen, tlsListen].allSatisfy { $0?.isLoopback ?? true }
         let isTrusted = try reader.flag(.insecureBind) ?? false
-        centrifugo = try CentrifugoConfiguration(reader, allowsWeakSecrets: isLocal || isTrusted)
+        centrifugo = try CentrifugoConfiguration(reader, allowsWeakSecrets: listensOnlyOnLoopback || isTrusted)
         loops = try reader.number(.loops, in: 1...1_024) ?? cores
         drainWindow = .seconds(try reader.number(.drainSeconds, in: FrontSettings.drainSeconds) ?? 5)
         scrubBytesPerSecond = try reader.number(.scrubBytesPerSecond, in: 0...1 << 32) ?? 4 << 20

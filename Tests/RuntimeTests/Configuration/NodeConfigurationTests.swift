@@ -25,6 +25,16 @@ struct NodeConfigurationTests {
         #expect(configuration.join.isEmpty && configuration.limits.messageBytes == 1 << 20)
     }
 
+    @Test("accepts host names without a dot only if other machines can connect", arguments: ["127.0.0.1", "0.0.0.0"])
+    func localNames(address: String) throws {
+        let flags: [SettingKey: [String]] = [.listen: ["\(address):6336"], .insecureBind: ["true"]]
+        let authentication = try Authentication.load(try configuration(flags: flags))
+        switch authentication.principal(for: Credentials(host: "printer:6336"), at: WallTime(milliseconds: 0)) {
+        case .success: #expect(address == "0.0.0.0")
+        case .failure: #expect(address == "127.0.0.1")
+        }
+    }
+
     @Test("allows a small node fewer queries, unless their number is configured")
     func fewerQueries() throws {
         #expect(try configuration(yaml: "limits: {memory-bytes: 160000000}").limits.queries == 16)
