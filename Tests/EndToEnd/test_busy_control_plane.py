@@ -2,6 +2,7 @@
 answers gossip, and limits the data that waits for the control plane."""
 
 import contextlib
+import json
 import re
 
 from bystanders import memory
@@ -9,6 +10,7 @@ from cluster import LIMIT, Cluster, eventually, living
 from live import Refused, live
 from mqtt import Client
 from node_threads import frozen, loop_threads
+from wire import Wire
 
 MEGABYTE = "x" * 1_000_000
 
@@ -180,3 +182,15 @@ def test_a_message_for_many_groups_on_another_node_is_not_copied_for_all_at_once
             while (frame := member.events.get(timeout=LIMIT))["type"] == "cursor":
                 pass
             assert frame["data"] == MEGABYTE
+
+
+def test_responders_that_wait_for_the_control_plane_share_replication_frames():
+    topics = [f"jobs/{number}" for number in range(1_000)]
+    with Cluster(2) as (node, peer), live(node) as client, contextlib.closing(Wire(node)) as wire:
+        creations = [{"id": 1, "method": "create-topic", "attributes": {"topicName": each}} for each in topics]
+        wire.write_all(map(json.dumps, creations))
+        before = node.metric("roost_lane_frames_sent_total")
+        with frozen(control_thread(node)):
+            client.ask_for(len(topics), "subscribe", topicName=topics, respond=True)
+        eventually("the peer knows them", lambda: peer.metric("roost_presences") >= len(topics))
+        assert node.metric("roost_lane_frames_sent_total") - before < len(topics) / 2

@@ -433,20 +433,26 @@ package final class ControlDriver: Sendable {
 
     /// Merges consecutive subscription changes into one input, and does the same for presence changes. This saves work
     /// when a client subscribes to thousands of topics at once.
+    ///
+    /// Requests for confirmation move behind the merged changes. Each new responder or group member makes such a
+    /// request, so they would otherwise keep the changes apart, and each change would get a frame of its own.
     private static func merged(_ inputs: [ControlPlane.Input]) -> [ControlPlane.Input] {
         guard inputs.count > 1 else { return inputs }
         var merged: [ControlPlane.Input] = []
         var interests: [InterestChange] = []
         var presences: [PresenceChange] = []
+        var confirmations: [ControlPlane.Input] = []
         func appendCollected() {
             if !interests.isEmpty { merged.append(.interested(interests)) }
             if !presences.isEmpty { merged.append(.presence(presences)) }
-            (interests, presences) = ([], [])
+            if !confirmations.isEmpty { merged += confirmations }
+            (interests, presences, confirmations) = ([], [], [])
         }
         for input in inputs {
             switch input {
             case .interested(let more): interests += more
             case .presence(let more): presences += more
+            case .confirmAnnouncements: confirmations.append(input)
             default:
                 appendCollected()
                 merged.append(input)

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The sending side of a connection to a peer, using go-back-N. Frames are numbered from 1 and kept until the peer has
@@ -6,11 +7,11 @@ package struct SendWindow {
     /// The number of the next frame.
     package private(set) var nextSequence: UInt64 = 1
     /// Sent frames that the peer has not received yet, oldest first.
-    private var unreceived: [SentFrame] = []
+    private var unreceived = Deque<SentFrame>()
     package private(set) var unreceivedBytes = 0
     /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. Once the peer has
     /// synced that frame, it has all records that this node wrote up to the local sequence number `ownThrough`.
-    private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
+    private var unsynced = Deque<(sequence: UInt64, ownThrough: UInt64)>()
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
     /// The peer's flow control limit: how many bytes may be in flight to it.
@@ -71,16 +72,17 @@ package struct SendWindow {
             self.received = received
             lastProgress = now
             lastReceipt = now
-            let done = unreceived.prefix { $0.sequence <= received }
-            unreceivedBytes -= done.reduce(0) { $0 + $1.body.count }
-            presence = done.last?.presence
-            unreceived.removeFirst(done.count)
+            while let frame = unreceived.first, frame.sequence <= received {
+                unreceivedBytes -= frame.body.count
+                presence = frame.presence
+                unreceived.removeFirst()
+            }
         }
         if durable > self.durable {
             self.durable = durable
-            let done = unsynced.prefix { $0.sequence <= durable }
-            if let last = done.last { ownDurable = max(ownDurable, last.ownThrough) }
-            unsynced.removeFirst(done.count)
+            var through: UInt64 = 0
+            while let frame = unsynced.first, frame.sequence <= durable { through = unsynced.removeFirst().ownThrough }
+            ownDurable = max(ownDurable, through)
         }
         return presence
     }
@@ -133,7 +135,7 @@ package struct SendWindow {
     /// The peer may still acknowledge frames that were sent before this call. Those acknowledgements do not advance
     /// ``ownDurable``, because the peer may lack earlier records.
     package mutating func restart(ownDurable: UInt64) {
-        unsynced = unsynced.map { ($0.sequence, 0) }
+        for index in unsynced.indices { unsynced[index].ownThrough = 0 }
         self.ownDurable = ownDurable
     }
 
