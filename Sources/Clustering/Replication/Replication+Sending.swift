@@ -61,6 +61,8 @@ extension Replication {
         let isStalled = lanes[index].window.isStalled(
             frames: settings.maximumStalledFrames, for: settings.stallInterval, at: turn.now)
         guard lanes[index].isReachable, !isStalled else { return }
+        // A read starts only while the window has room, and a backlog of presence changes may leave none.
+        if lanes[index].hasQueuedPresence { read(for: index, in: &turn) }
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
             var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
@@ -77,7 +79,7 @@ extension Replication {
     /// Queues this node's pending announcements, such as presence changes, for a peer. If the queue is full, presence
     /// changes are left for later.
     private mutating func addAnnouncements(to index: LaneIndex) {
-        if lanes[index].acceptsItems(settings) { lanes[index].queuePresence(presence) }
+        lanes[index].queuePresence(presence, settings)
         guard lanes[index].told.isPending else { return }
         let items = lanes[index].told.drainItems(
             for: lanes[index].peer, vector: syncedRecords.vector, subscribers: subscribers.local)

@@ -31,15 +31,24 @@ struct LargePresenceTests {
     }
 
     /// Two nodes that consider each other alive. The left one has a client for each key.
-    private func bench(_ settings: ReplicationSettings = ReplicationSettings()) -> LaneBench {
+    private func bench(_ settings: ReplicationSettings = ReplicationSettings(), user: String = "ann") -> LaneBench {
         var bench = LaneBench(settings)
         let (left, right) = (bench.left.id, bench.right.id)
         bench.left.act { $0.reachable(right, true, in: &$1) }
         bench.right.act { $0.reachable(left, true, in: &$1) }
         bench.runUntilIdle()
-        let changes: [PresenceChange] = keys.map { join($0) }
+        let changes: [PresenceChange] = keys.map { join($0, as: user) }
         bench.left.act { $0.announced(changes, in: &$1) }
         return bench
+    }
+
+    private func writeRecord(on end: inout LaneEnd) throws {
+        let news = try TopicName("news")
+        end.write {
+            _ = $0.create(
+                news, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: $1,
+                into: &$2)
+        }
     }
 
     @Test("is applied part by part")
@@ -122,6 +131,64 @@ struct LargePresenceTests {
         #expect(bench.right.replication.presenceCounts.peers == Self.size)
         let versions: [String] = bench.right.shifts.filter { $0.key == keys[0] }.map(\.entry.user)
         #expect(versions == ["ann", "3/39999"])
+    }
+
+    @Test("reaches a peer without a copy before any newer record")
+    func firstList() throws {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 65_536
+        var bench = bench(settings, user: String(repeating: "x", count: 200))
+        try writeRecord(on: &bench.left)
+        while bench.right.sequenced.isEmpty, !bench.left.frames.isEmpty {
+            bench.deliverRight()
+            bench.deliverLeft()
+        }
+        #expect(bench.right.sequenced.count == 1)
+        #expect(bench.right.replication.presenceCounts.peers == Self.size)
+    }
+
+    @Test("is sent before the version vector that a stalled peer waits for, unlike its later changes")
+    func vectorOrder() {
+        var presence = PresenceAnnouncements(node: peer)
+        var (told, queue) = (AnnouncementProgress(), ItemQueue())
+        func announce(_ key: PresenceKey) {
+            _ = presence.announce([join(key)]) { _ in nil }
+            told.queuePresence(presence, in: WireVersions.spoken.highest, to: &queue)
+        }
+        func sendsVector() -> Bool {
+            let items: [LaneItem] = told.drainItems(for: peer, vector: VersionVector(), subscribers: [:])
+            for case .vector in items { return true }
+            return false
+        }
+        for key in keys[0..<2] { announce(key) }
+        told.announceVector(interval: .zero, at: .zero)
+        var results: [Bool] = []
+        for key in keys[2..<6] {
+            results.append(sendsVector())
+            if let item = queue.first { told.sent(item, in: 1) }
+            queue.removeFirst()
+            announce(key)
+        }
+        #expect(results == [false, false, true, false])
+    }
+
+    @Test("lets records pass while it changes faster than it can be sent")
+    func endlessChurn() throws {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 65_536
+        var bench = bench(settings)
+        try writeRecord(on: &bench.left)
+        for round in 1...25 {
+            let changes: [PresenceChange] = keys.map { join($0, as: "\(round)") }
+            bench.left.act { $0.announced(changes, in: &$1) }
+            bench.deliverRight()
+            bench.deliverLeft()
+            if round == 1 { #expect(bench.right.sequenced.isEmpty, "a short backlog goes first") }
+        }
+        #expect(bench.right.sequenced.count == 1)
+        bench.runUntilIdle()
+        #expect(bench.right.replication.presenceCounts.peers == Self.size)
+        #expect(bench.right.shifts.last?.entry.user == "25")
     }
 
     @Test("is no longer checked once a deleted topic has taken its last stale entries")

@@ -10,6 +10,9 @@ import Model
 /// - the reading of its clock
 package struct AnnouncementProgress {
     private var owesVector = false
+    /// The version of the presence set that must be sent before the owed vector; nil until the vector is due. A peer
+    /// that has stalled serves clients again when it gets the vector, so it must know the group members by then.
+    private var presenceBeforeVector: UInt64?
     private var lastVector: MonotonicTime?
     private var owesSubscribers = true
     private var subscribersVersion: UInt64 = 0
@@ -36,6 +39,8 @@ package struct AnnouncementProgress {
         var listFrame: UInt64?
         /// Whether another whole list must follow the one that is queued.
         var owesList = false
+        /// Whether the end of any whole list has been sent.
+        var hasSentList = false
         var lastReset: MonotonicTime?
     }
 
@@ -136,8 +141,12 @@ package struct AnnouncementProgress {
         presence.told = announcements.version
     }
 
-    /// Whether presence changes could not be queued yet. Newer records must not overtake them.
+    /// Whether presence changes could not be queued yet. They count as part of the backlog in ``PresenceQueue``.
     package var owesPresence: Bool { presence.owesList }
+
+    /// Whether a whole list is queued for a peer that has no copy. Records must not overtake this list, or a starting
+    /// peer would serve clients before it knows this node's responders and group members.
+    var isSendingFirstList: Bool { presence.told > 0 && !presence.hasSentList }
 
     /// Returns the updates that this node still has to send to the peer, and clears them. They say how far this node
     /// has synced its logs, and how many subscribers it has.
@@ -147,9 +156,13 @@ package struct AnnouncementProgress {
         for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64]
     ) -> [LaneItem] {
         var items: [LaneItem] = []
-        if owesVector { items += LaneItem.vector(vector, to: peer) }
+        if owesVector {
+            let version = presenceBeforeVector ?? presence.told
+            owesVector = presence.sent < version || isSendingFirstList
+            presenceBeforeVector = owesVector ? version : nil
+            if !owesVector { items += LaneItem.vector(vector, to: peer) }
+        }
         if owesSubscribers { items += LaneItem.subscribers(subscribers) }
-        owesVector = false
         owesSubscribers = false
         return items
     }
@@ -169,7 +182,7 @@ package struct AnnouncementProgress {
     /// Notes that an item was added to a frame.
     package mutating func sent(_ item: LaneItem, in frame: UInt64) {
         if let version = item.presenceThrough { presence.sent = version }
-        if case .presenceSet(_, _, true, _) = item { presence.listFrame = frame }
+        if case .presenceSet(_, _, true, _) = item { (presence.listFrame, presence.hasSentList) = (frame, true) }
         if case .interest = item { interestFrame = frame }
     }
 

@@ -14,6 +14,7 @@ struct Lane {
     /// The queued control messages: the session start, requests for records, and replies. They are sent before any
     /// records.
     private var control = ItemQueue()
+    private var presence = PresenceQueue()
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
     var reads = PeerReads()
@@ -76,7 +77,7 @@ struct Lane {
     /// Whether the connection to a reachable peer is idle. This means that no control message or announcement is
     /// queued, and no frame has been in flight for `time`.
     func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
-        isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
+        isReachable && control.isEmpty && presence.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
 
     /// Whether to reconnect to the peer. That is needed when one direction of the connection has been silent for
@@ -180,9 +181,13 @@ struct Lane {
     mutating func append(_ items: [LaneItem]) { control.append(items) }
 
     /// Queues what the peer lacks of this node's presence.
-    mutating func queuePresence(_ announcements: PresenceAnnouncements) {
-        told.queuePresence(announcements, in: version, to: &control)
+    mutating func queuePresence(_ announcements: PresenceAnnouncements, _ settings: ReplicationSettings) {
+        guard presence.count < settings.maximumControlItems else { return }
+        presence.append(announcements, in: version, told: &told)
     }
+
+    /// Whether presence changes wait for room in the send window.
+    var hasQueuedPresence: Bool { !presence.isEmpty }
 
     /// Queues a control item. The lane sends control items first, and records afterwards.
     mutating func append(_ item: LaneItem) { control.append(item) }
@@ -207,17 +212,30 @@ struct Lane {
 
     /// Fills the next frame from these sources, in order of priority:
     ///
-    /// 1. control messages, corrections of topics, and then this node's subscription filters
-    /// 2. messages for the peer's event loops
-    /// 3. data that was read from the log or a ring buffer
-    /// 4. this node's newest records
+    /// 1. control messages
+    /// 2. presence changes, unless they must give way (see ``PresenceQueue``)
+    /// 3. corrections of topics, and then this node's subscription filters
+    /// 4. messages for the peer's event loops
+    /// 5. data that was read from the log or a ring buffer
+    /// 6. this node's newest records
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords) {
         while !body.isFull, let item = control.first {
             body.append(item)
             told.sent(item, in: window.nextSequence)
             control.removeFirst()
         }
+        if !told.isSendingFirstList, presence.givesWay() {
+            fillAfterPresence(&body, from: tail, encoded: &encoded)
+            if !body.isEmpty { return }
+        }
+        presence.fill(&body, frame: window.nextSequence, told: &told)
         if told.owesPresence, !body.isEmpty { return }
+        fillAfterPresence(&body, from: tail, encoded: &encoded)
+    }
+
+    private mutating func fillAfterPresence(
+        _ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords
+    ) {
         corrections.fill(&body, frame: window.nextSequence)
         while let part = ownInterest.moveNext(into: &body, of: window) { told.sent(part, in: window.nextSequence) }
         // A frame is normally filled with peer messages first, and then with log records. But if peer messages filled
