@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+import mqtt
 from centrifugo import CONFIGURATION, flags, publish
 from cluster import Cluster, eventually
 from live import Refused, live
@@ -74,6 +75,14 @@ def test_a_wildcard_subscription_leaves_them_out(server, topics):
         for channel in RESTRICTED + ["$new", "news"]:
             publish(server, channel, channel)
         assert eve.event()["data"] == "news"
+
+
+@pytest.mark.parametrize("channel, status, codes", [("small:news", 200, (0, 0)), ("closed:plans", 403, (0x87, 0x80))])
+def test_the_rule_applies_to_rest_and_mqtt(server, topics, channel, status, codes):
+    assert server.call("GET", f"/api/v1/topics/{channel}/messages", token=EVE)[0] == status
+    eve = mqtt.Client(server, user="eve", password=EVE)
+    assert (eve.publish(channel, b"1"), eve.subscribe(channel)) == codes
+    eve.disconnect()
 
 
 def test_a_query_cannot_read_them(server, topics):
