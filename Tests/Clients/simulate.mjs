@@ -115,16 +115,17 @@ class Run {
     const filters = this.one([undefined, undefined, { colour: "red" }, { EventType: "odd" }]);
     const subscriber = new Subscriber(topic, { since, filters, onEvent: true, onEnd: true });
     const call = { kind: "subscribe" };
-    this.subscribers.push({ subscriber, call, events: [], gaps: [], since, filters });
+    const oldOffsets = since ? {} : this.cluster.replicatedOffsets(); // messages that must not arrive
+    this.subscribers.push({ subscriber, call, events: [], gaps: [], since, filters, oldOffsets });
     this.calls.push(call);
     this.step("subscribe", call, subscriber);
   }
 
   /** Resumes from an ended subscription's cursor. No message may be lost or repeated at the handover. */
-  continueFrom({ subscriber: { topic, cursor }, call: { from }, events, gaps, since, filters }) {
+  continueFrom({ subscriber: { topic, cursor }, call: { from }, events, gaps, since, filters, oldOffsets }) {
     const subscriber = new Subscriber(topic, { since: cursor, filters, onEvent: true, onEnd: true });
     const call = { kind: "subscribe", from };
-    this.subscribers.push({ subscriber, call, events: [...events], gaps: [...gaps], since, filters });
+    this.subscribers.push({ subscriber, call, events: [...events], gaps: [...gaps], since, filters, oldOffsets });
     this.calls.push(call);
     this.step("subscribe", call, subscriber);
   }
@@ -259,13 +260,15 @@ class Run {
     this.verifyOrder();
   }
 
-  verifySubscriber({ subscriber, call, events, gaps, since, filters }) {
+  verifySubscriber({ subscriber, call, events, gaps, since, filters, oldOffsets }) {
     const name = `${subscriber.topic} since ${JSON.stringify(since)} filters ${JSON.stringify(filters)}`;
     if (["RATE_LIMIT_EXCEEDED", "TOPIC_NOT_FOUND"].includes(call.outcome.error?.code)) return;
     if (call.outcome.error) throw new Error(`${name}: ${call.outcome.error}`);
     if (gaps.length) throw new Error(`${name}: a gap: ${JSON.stringify(gaps[0])}`);
     const numbers = events.map((event) => event.data.number);
     if (new Set(numbers).size !== numbers.length) throw new Error(`${name}: repeated: ${numbers}`);
+    const old = events.find(({ partition, offset }) => offset <= oldOffsets[partition]);
+    if (old) throw new Error(`${name}: ${old.data.number} is older than the subscription`);
     const matches = (event) => passes(event, filters);
     if (!events.every(matches)) throw new Error(`${name}: an event that its filters exclude`);
     const topics = TOPICS.filter((topic) => topicMatches(subscriber.topic, topic));

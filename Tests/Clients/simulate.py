@@ -40,8 +40,9 @@ class Call:
 class Reader:
     """A subscription, and the events and gaps that it has received."""
 
-    def __init__(self, subscriber, call, since):
+    def __init__(self, subscriber, call, since, old_offsets):
         self.subscriber, self.call, self.since = subscriber, call, since
+        self.old_offsets = old_offsets  # messages up to these offsets must not arrive
         self.events, self.gaps = [], []
         self.is_ended = False
 
@@ -118,7 +119,8 @@ class Run:
         filters = self.random.choice([None, None, {"colour": "red"}, {"EventType": "odd"}])
         presence = self.random.random() < 0.1
         options = Options(since=since, filters=filters, presence=presence)
-        self.add(Reader(Subscriber(self.random.choice(FILTERS), options), Call("subscribe"), since))
+        old_offsets = {} if since else self.cluster.replicated_offsets()
+        self.add(Reader(Subscriber(self.random.choice(FILTERS), options), Call("subscribe"), since, old_offsets))
 
     def continue_from(self, ended):
         """Resumes from an ended subscription's cursor. No message may be lost or repeated at the handover."""
@@ -126,7 +128,7 @@ class Run:
         cursors = {topic: dict(offsets) for topic, offsets in subscriber.cursors.items()}
         cursor = cursors if is_wildcard(subscriber.topic) else cursors.get(subscriber.topic, {})
         options = Options(since=cursor, filters=subscriber.options.filters)
-        reader = Reader(Subscriber(subscriber.topic, options), Call("subscribe"), ended.since)
+        reader = Reader(Subscriber(subscriber.topic, options), Call("subscribe"), ended.since, ended.old_offsets)
         reader.call.start = ended.call.start
         reader.events, reader.gaps = list(ended.events), list(ended.gaps)
         self.add(reader)
@@ -291,6 +293,8 @@ class Run:
         numbers = [event["data"]["number"] for event in reader.events]
         assert len(set(numbers)) == len(numbers), f"{reader}: repeated: {numbers}"
         assert all(passes(event, options.filters) for event in reader.events), f"{reader}: not what its filters want"
+        old = [each for each in reader.events if each["offset"] <= reader.old_offsets.get(each["partition"], 0)]
+        assert not old, f"{reader}: older than the subscription: {old[0]}"
         start = 0 if reader.since == "beginning" else reader.call.start
         for topic in [each for each in TOPICS if topic_matches(reader.subscriber.topic, each)]:
             for message in self.cluster.messages(topic):

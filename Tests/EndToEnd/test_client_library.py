@@ -250,15 +250,37 @@ def test_each_subscription_to_the_same_topic_applies_its_own_filters(node, scrip
         const wild = await roost.subscribe("test/+", into("wild"));
         for (const n of [1, 2, 3, 4]) await roost.publish(topic, { colour: n % 2 ? "red" : "blue", n });
         await roost.subscribe(topic, { since: "beginning", ...into("late") });
-        await until(() => Object.values(got).flat().length === 16);
+        await until(() => Object.values(got).flat().length >= 16);
         await all.unsubscribe();
         await wild.unsubscribe();
         await roost.publish(topic, { colour: "red", n: 5 });
-        await until(() => Object.values(got).flat().length === 18);
+        await until(() => Object.values(got).flat().length >= 18);
         say("got", got);
     """)
     got = program.of("got")[0]
     assert got == {"all": [1, 2, 3, 4], "red": [0, 1, 3, 5], "late": [0, 1, 2, 3, 4, 5], "wild": [1, 2, 3, 4]}
+    assert program.of("gap") == []
+
+
+# The large history exceeds the socket's buffers, so the node is still sending it when the second subscribe arrives.
+@pytest.mark.parametrize("durability, size", [("disk", 100_000), ("memory", 1)])
+@pytest.mark.parametrize("suffix", ["", "/#"])
+def test_a_subscription_without_since_skips_the_history_that_another_one_reads(
+    uncompressed, fresh_node, script, durability, size, suffix
+):
+    program = script([fresh_node], f"const [durability, size, suffix] = {[durability, size, suffix]};" + """
+        await roost.createTopic(topic, { durability });
+        const publish = (n) => roost.publish(topic, { n, padding: "x".repeat(size) });
+        for (let n = 0; n < 200; n += 1) await publish(n);
+        const got = { replaying: [], new: [] };
+        const into = (name) => ({ onEvent: (event) => got[name].push(event.data.n), onGap: (gap) => say("gap", gap) });
+        await roost.subscribe(topic, { since: "beginning", ...into("replaying") });
+        await roost.subscribe(topic + suffix, into("new"));
+        await publish(200);
+        await until(() => got.replaying.includes(200) && got.new.includes(200));
+        say("got", got);
+    """)
+    assert program.of("got") == [{"replaying": list(range(201)), "new": [200]}]
     assert program.of("gap") == []
 
 

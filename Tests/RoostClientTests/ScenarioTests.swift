@@ -83,6 +83,7 @@ private struct Player {
         if let name = step["subscribe"]?.string {
             var subscriptionOptions = SubscriptionOptions()
             subscriptionOptions.since = options["since"]
+            subscriptionOptions.group = options["group"]?.string
             subscriptionOptions.timeout = timeout
             subscriptionOptions.presence = options["presence"]?.bool ?? false
             for (key, value) in options["filters"]?.view.members() ?? [] {

@@ -46,6 +46,8 @@ private struct ClientRun {
         let topic: String
         let isFromBeginning: Bool
         let filters: [String: String]
+        /// Messages up to these offsets, by partition, must not arrive.
+        let oldOffsets: [String: Int]
         var events: [Event] = []
         var gaps: [Gap] = []
         /// What has been read, by topic and partition.
@@ -177,7 +179,9 @@ private struct ClientRun {
         options.since = since
         options.filters = filters.mapValues(JSONValue.text)
         options.presence = Int.random(in: 0..<10, using: &random) == 0
-        readers[callCount] = Reader(topic: topic, isFromBeginning: since?.string != nil, filters: filters)
+        readers[callCount] = Reader(
+            topic: topic, isFromBeginning: since?.string != nil, filters: filters,
+            oldOffsets: since == nil ? cluster.replicatedOffsets : [:])
         calls[callCount] = Call()
         try step(.subscribe(CallID(callCount), SubscriberID(callCount), topic: topic, options))
     }
@@ -360,6 +364,9 @@ private struct ClientRun {
         let numbers = reader.events.map { $0.data["number"]?.integer ?? 0 }
         let seen = Set(numbers)
         guard seen.count == numbers.count else { throw Violation("\(name): repeated: \(numbers)") }
+        if let old = reader.events.first(where: { Int($0.offset) <= reader.oldOffsets[$0.partition, default: 0] }) {
+            throw Violation("\(name): older than the subscription: \(old.json)")
+        }
         let start = reader.isFromBeginning ? 0 : call.start ?? 0
         for topic in Self.topics where topicMatches(reader.topic, topic) {
             for message in cluster.messages(in: topic) where message.number > start && message.passes(reader.filters) {

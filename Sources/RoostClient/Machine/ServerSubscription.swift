@@ -22,15 +22,12 @@ struct ServerSubscription {
     var isEnding = false
 }
 
-/// A request that the client sends for a ``ServerSubscription``. It either subscribes, or asks for the topic's newest
-/// offsets.
+/// A subscribe request that the client sends for a ``ServerSubscription``.
 struct SubscriptionRequest {
     enum Purpose {
         /// Subscribes on the server for a new subscriber. `isShared` is true if other subscribers in this client may
         /// need some of the same messages.
         case start(SubscriberID, isShared: Bool)
-        /// Gets the topic's newest offsets, for a subscriber that wants only new messages.
-        case getNewestCursor(SubscriberID)
         /// Subscribes again. The subscription starts at the position of the slowest subscriber.
         case resume
     }

@@ -13,6 +13,8 @@ struct Subscriptions {
     /// The maximum number of attempts to resume after a temporary error, for example if the node does not know the
     /// topic yet. The client tries twice per second.
     static let maxResumeAttempts = 60
+    /// A value for `since` that starts after the newest message of each topic.
+    private static let afterNewest: JSONValue = ["time": "9999-01-01T00:00:00Z"]
     /// Errors after which the client tries again to resume a subscription.
     static let transientErrors: Set<RoostError.Code> = [
         .topicNotFound, "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", .timeout,
@@ -323,17 +325,11 @@ struct Subscriptions {
         paused.removeAll { $0 == id }
         addToSubscription(id)
         if subscriber.hasCursor { return resume(topic, &context) }
-        let isShared = !overlappingSubscribers(topic).isEmpty
-        if isShared, subscriber.options.since == nil, !isWildcard(topic) {
-            // The node keeps one read position for all of this client's subscribers to the topic. A `subscribe` without
-            // `since` would return that position, which may lag behind, so the new subscriber could get old messages.
-            // Send `get-topic` instead, to learn the newest offsets. The new subscriber starts at those offsets.
-            sendRequest(
-                topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
-        } else {
-            let attributes = subscribeOptions(topic, since: subscriber.options.since)
-            sendRequest(topic, "subscribe", attributes, .start(id, isShared: isShared), &context)
-        }
+        let isShared = subscriber.options.group == nil && !overlappingSubscribers(topic).isEmpty
+        var since = subscriber.options.since
+        // Without `since`, the node would return the shared read position, which may be far back in the history.
+        if isShared, since == nil { since = Self.afterNewest }
+        sendSubscribe(topic, since: since, .start(id, isShared: isShared), &context)
     }
 
     /// Called after a subscriber has unsubscribed from `topic`. Subscribes again to every topic or wildcard that
@@ -364,26 +360,21 @@ struct Subscriptions {
             queuedResumes.append(topic)
             return
         }
-        sendRequest(
-            topic, "subscribe", subscribeOptions(topic, since: subscription.group == nil ? earliestCursor(topic) : nil),
-            .resume, &context)
+        sendSubscribe(topic, since: subscription.group == nil ? earliestCursor(topic) : nil, .resume, &context)
     }
 
-    /// Sends a request on behalf of a subscription. If the subscription ends before the response arrives, the response
-    /// is ignored.
-    private mutating func sendRequest(
-        _ topic: String, _ method: String, _ attributes: JSONValue, _ purpose: SubscriptionRequest.Purpose,
-        _ context: inout MachineContext
+    /// Sends a subscribe request. If the subscription ends before the response arrives, the response is ignored.
+    private mutating func sendSubscribe(
+        _ topic: String, since: JSONValue?, _ purpose: SubscriptionRequest.Purpose, _ context: inout MachineContext
     ) {
         guard let subscription = subscriptions[topic] else { return }
+        let options = Array(subscribeOptions(topic).view.bytes)
         subscriptions[topic]?.isBusy = true
-        if method == "subscribe" {
-            let options = Array(subscribeOptions(topic).view.bytes)
-            subscriptions[topic]?.sentOptions = options
-        }
+        subscriptions[topic]?.sentOptions = options
         let request = SubscriptionRequest(topic: topic, subscriptionNumber: subscription.number, purpose: purpose)
         context.sendInternal(
-            method, attributes, for: .subscription(request), failedAttempts: subscription.failedAttempts)
+            "subscribe", subscribeOptions(topic, since: since), for: .subscription(request),
+            failedAttempts: subscription.failedAttempts)
     }
 
     mutating func receivedResponse(
@@ -401,11 +392,7 @@ struct Subscriptions {
         subscriptions[topic]?.failedAttempts = 0
         guard context.isConnected else { return }
         switch (request.purpose, outcome) {
-        case (.start(let id, _), .failure(let error)), (.getNewestCursor(let id), .failure(let error)):
-            remove(id, error, &context)
-        case (.getNewestCursor(let id), .success(let data)):
-            setStartCursor(id, [topic: data?["heads"]?.offsets ?? [:]], data, &context)
-            if hasCursor(topic) { resume(topic, &context) }
+        case (.start(let id, _), .failure(let error)): remove(id, error, &context)
         case (.start(let id, let isShared), .success(let data)):
             subscribeSucceeded(id, topic, isShared: isShared, data, &context)
         case (.resume, .failure(let error)): resumeFailed(topic, error, &context)

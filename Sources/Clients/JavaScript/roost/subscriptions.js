@@ -5,6 +5,8 @@ import { createPresenceTracker } from "./presence.js";
 import { isEqual, isWildcard, offsetIn, topicMatches } from "./subscriber.js";
 
 const TRANSIENT_ERRORS = ["TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT"];
+/** A value for `since` that starts after the newest message of each topic. */
+const AFTER_NEWEST = { time: "9999-01-01T00:00:00Z" };
 
 const subscribersOf = (subscription) => [...(subscription?.subscribers ?? [])];
 /** Returns the subscribers that have a cursor to resume from. */
@@ -229,13 +231,11 @@ export function createSubscriptions({
   /** Sends the first request for a new subscriber. The response contains the subscriber's cursor. */
   const startSubscriber = (subscription, subscriber) => {
     queuedSubscribers.delete(subscriber);
-    const { since } = subscriber.options;
     const isShared = overlapping(subscription).some(hasCursor);
-    // A subscribe without `since` could skip messages that other subscribers still need. Look up the topic's newest
-    // offsets instead, and use them as this subscriber's cursor.
-    const needsNewestCursor = isShared && since === undefined && !isWildcard(subscription.topic);
-    sendRequest(subscription, needsNewestCursor ? "get-topic" : "subscribe", since, (error, data) => {
-      if (!error) subscriber.applyServerCursor({ cursor: data.heads, ...data });
+    // Without `since`, the node would return the shared read position, which may be far back in the history.
+    const since = subscriber.options.since ?? (isShared ? AFTER_NEWEST : undefined);
+    sendSubscribe(subscription, since, (error, data) => {
+      if (!error) subscriber.applyServerCursor(data);
       if (isShared && hasCursor(subscription) && !error) resume(subscription);
       else if (isShared) scheduleResume(subscription);
       else if (!error) markLive(subscription);
@@ -247,7 +247,7 @@ export function createSubscriptions({
   const resume = (subscription) => {
     queuedResumes.delete(subscription);
     const since = subscription.group ? undefined : earliestCursor(subscription);
-    sendRequest(subscription, "subscribe", since, (error, data) => {
+    sendSubscribe(subscription, since, (error, data) => {
       if (!hasCursor(subscription) || queuedResumes.has(subscription)) return;
       if (!error) {
         subscription.resumeAttempts = 0;
@@ -278,14 +278,11 @@ export function createSubscriptions({
     }
   };
 
-  /**
-   * Sends a request on behalf of a subscription. If the subscription ends before the response arrives, the response is
-   * ignored.
-   */
-  const sendRequest = (subscription, method, since, done) => {
+  /** Sends a subscribe request. If the subscription ends before the response arrives, the response is ignored. */
+  const sendSubscribe = (subscription, since, done) => {
     const options = subscribeOptions(subscription);
     subscription.isBusy = true;
-    if (method === "subscribe") subscription.sentOptions = JSON.stringify(options);
+    subscription.sentOptions = JSON.stringify(options);
     const onResponse = (error, data, failedAttempts = 0) => {
       if (subscriptions.get(subscription.topic) !== subscription) return;
       subscription.isBusy = false;
@@ -296,8 +293,7 @@ export function createSubscriptions({
       resubscribeIfOptionsChanged(subscription);
       sendQueuedSubscribes();
     };
-    const attributes = method === "subscribe" ? { ...options, since } : { topicName: subscription.topic };
-    sendInternal(method, attributes, onResponse, subscription.failedAttempts);
+    sendInternal("subscribe", { ...options, since }, onResponse, subscription.failedAttempts);
   };
 
   /** Subscribes again if the combined options of the subscribers have changed. */

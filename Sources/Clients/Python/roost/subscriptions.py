@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 MAX_RESUME_ATTEMPTS = 60
 #: Temporary errors, after which the client retries a resume.
 TRANSIENT_ERRORS = ("TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT")
+#: A value for `since` that starts after the newest message of each topic.
+AFTER_NEWEST = {"time": "9999-01-01T00:00:00Z"}
 
 Frame = dict[str, Any]
 
@@ -333,42 +335,28 @@ class Subscriptions:
         subscription = self._add_to_subscription(subscriber)
         if subscriber.has_cursor:
             return self._resume(subscription)
-        is_shared = bool(self._overlapping_subscribers(topic))
+        is_shared = not subscription.group and bool(self._overlapping_subscribers(topic))
+        if is_shared and since is None:
+            # Without `since`, the node would return the shared read position, which may be far back in the history.
+            since = AFTER_NEWEST
 
         def on_error(error: RoostError) -> None:
             self.remove(subscriber, error)
-
-        def set_start_cursor(cursors: dict[str, Offsets], recovered: bool = True, missed: int = 0) -> None:
-            for name, cursor in cursors.items():
-                subscriber.advance(name, cursor)
-            subscriber.has_cursor = True
-            subscriber.recovered, subscriber.missed = recovered, missed
-
-        if is_shared and since is None and not is_wildcard(topic):
-            # A subscribe without `since` could skip messages that other subscribers still need. Look up the topic's
-            # newest offsets instead, and use them as this subscriber's cursor.
-            def on_topic(data: Any) -> None:
-                set_start_cursor({topic: data["heads"]})
-                if subscription.has_cursor:
-                    self._resume(subscription)
-
-            return self._send_request(subscription, "get-topic", {"topicName": topic}, on_error, on_topic)
 
         def on_subscribed(data: Any) -> None:
             if subscriber not in subscription.subscribers:
                 return self._resume_overlapping(topic)
             cursor = data.get("cursor") or {}
-            set_start_cursor(
-                cursor if is_wildcard(topic) else {topic: cursor}, data.get("recovered", True), data.get("missed", 0)
-            )
+            for name, offsets in (cursor if is_wildcard(topic) else {topic: cursor}).items():
+                subscriber.advance(name, offsets)
+            subscriber.has_cursor = True
+            subscriber.recovered, subscriber.missed = data.get("recovered", True), data.get("missed", 0)
             if not is_shared:
                 return self._mark_live(subscription)
             self._repositioned[topic] = None
             self._resume(subscription)
 
-        self._send_request(
-            subscription, "subscribe", self._subscribe_options(subscription, since), on_error, on_subscribed
-        )
+        self._send_subscribe(subscription, since, on_error, on_subscribed)
 
     def _resume_overlapping(self, topic: str) -> None:
         """
@@ -425,25 +413,19 @@ class Subscriptions:
             self._mark_live(subscription)
 
         since = None if subscription.group else self._earliest_cursor(subscription.topic)
-        self._send_request(
-            subscription, "subscribe", self._subscribe_options(subscription, since), on_error, on_success
-        )
+        self._send_subscribe(subscription, since, on_error, on_success)
 
-    def _send_request(
+    def _send_subscribe(
         self,
         subscription: ServerSubscription,
-        method: str,
-        attributes: dict[str, Any],
+        since: Any,
         on_error: Callable[[RoostError], None],
         on_success: Callable[[Any], None],
     ) -> None:
-        """
-        Sends a request on behalf of a subscription. If the subscription ends before the response arrives, the response
-        is ignored.
-        """
+        """Subscribes. If the subscription ends before the response arrives, the response is ignored."""
         subscription.is_busy = True
-        if method == "subscribe":
-            subscription.sent_options = json.dumps(self._subscribe_options(subscription))
+        attributes = self._subscribe_options(subscription, since)
+        subscription.sent_options = json.dumps(self._subscribe_options(subscription))
 
         def on_response(error: RoostError | None, data: Any, failed_attempts: int) -> None:
             if self._subscriptions.get(subscription.topic) is not subscription:
@@ -461,7 +443,7 @@ class Subscriptions:
             self._resubscribe_if_options_changed(subscription)
             self._send_queued_subscribes()
 
-        self._machine.send_internal(method, attributes, on_response, subscription.failed_attempts)
+        self._machine.send_internal("subscribe", attributes, on_response, subscription.failed_attempts)
 
     def _mark_live(self, subscription: ServerSubscription) -> None:
         """
