@@ -7,8 +7,8 @@ package struct ConversationContext: Sendable {
     package let node: Node
     /// The WebSocket subprotocol chosen in the handshake; `nil` for none.
     package var subprotocol: String?
-    /// Whether the web page that sent the request may use the node without a token. This depends on the `Origin`
-    /// header. Always true for clients that are not browsers.
+    /// Whether the web page that sent the request may use the node without a token. This depends on the `Origin` and
+    /// `Host` headers. Always true if the request cannot come from a browser.
     package var isOriginAllowed = true
     private var shared: Boxed<Shared>
 

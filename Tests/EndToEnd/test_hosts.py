@@ -1,13 +1,18 @@
 """Tests the protection against DNS rebinding. A node without authentication answers only if the Host header is an IP
 address, or one of its own names."""
 
+import contextlib
 import json
+import urllib.parse
 from pathlib import Path
 
 import pytest
+from websockets.exceptions import ConnectionClosed
 
-from cluster import Cluster
-from crowd import response, upgrade
+import centrifugo
+from cluster import LIMIT, Cluster
+from crowd import connection, response, upgrade
+from live import connect
 from tokens import auth_flags, token
 
 ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Assets/openapi.json").read_text())["paths"]
@@ -18,6 +23,7 @@ LOGIN = "/api/v1/auth/login"
 ENDPOINTS = [
     "/live", "/ws", "/ws/chat/", "/ws/streams/", "/graphql/ws", "/api/v1/stream", "/api/v1/metrics/stream",
     "/api/v1/documents/collections/t/watch", "/api/v1/environments/e/proxy/api/ws/v2/sql/execute",
+    "/connection/websocket", "/app/app-key?protocol=7",
 ]  # fmt: skip
 
 
@@ -61,6 +67,56 @@ def test_dns_rebinding_is_refused_for_websockets(node, path):
     for lines in ([], [f"Origin: http://{host}"]):
         status, _, body = response(node, upgrade(node, path, f"Host: {host}", *lines))
         assert status == 403 and b"hosts" in body, (status, body)
+
+
+def status_of(node, request):
+    """Returns the status without waiting for the end of the response."""
+    with connection(node) as wire, wire.makefile("rb") as stream:
+        wire.sendall(request)
+        return int(stream.readline().split()[1])
+
+
+def event_stream(host, *lines):
+    """A request that connects to Centrifugo's event stream without a token."""
+    path = f"/connection/uni_sse?cf_connect={urllib.parse.quote('{}')}"
+    return "\r\n".join([f"GET {path} HTTP/1.1", f"Host: {host}", *lines, "", ""]).encode()
+
+
+@pytest.mark.parametrize("junk", ["Cookie: token=x", "Authorization: Bearer x"])
+def test_invalid_credentials_do_not_turn_off_the_host_check(node, junk):
+    host = f"evil.example:{port(node)}"
+    lines = [f"Origin: http://{host}", junk]
+    statuses = {path: status_of(node, upgrade(node, path, f"Host: {host}", *lines)) for path in ENDPOINTS}
+    assert statuses == dict.fromkeys(ENDPOINTS, 403)
+    assert status_of(node, event_stream(host, *lines)) == 403
+    assert ask(node, host, "GET", "/api/v1/topics", *lines)[0] == 403
+
+
+def test_an_open_node_ignores_the_cookie_of_another_application(node):
+    assert ask(node, node.front, "GET", "/api/v1/topics", f"Origin: http://{node.front}", "Cookie: token=x")[0] == 200
+
+
+@pytest.mark.parametrize("settings", ["", "anonymous: user\n"])
+def test_anonymous_centrifugo_clients_need_a_known_host(tmp_path, settings):
+    def opens_websocket(host, origin):
+        url = f"ws://{host}/connection/websocket?token=x"
+        with connect(url, sock=connection(node), origin=origin) as socket, contextlib.suppress(ConnectionClosed):
+            socket.send('{"id": 1, "connect": {}}')
+            return "connect" in json.loads(socket.recv(LIMIT))
+        return False
+
+    def opens_stream(host):
+        with connection(node) as wire, wire.makefile("rb") as stream:
+            wire.sendall(event_stream(host, "Authorization: Bearer x"))
+            return b'{"connect"' in next((line for line in stream if line.startswith(b"data: ")), b"")
+
+    flags = centrifugo.flags(tmp_path, {"client": {"allow_anonymous_connect_without_token": True}})
+    flags += ["--hosts", "app.example", *auth_flags(tmp_path, settings)]
+    with Cluster(1, *flags, token=token("root", roles=["admin"])) as (node,):
+        assert opens_websocket("app.example", "http://app.example") and opens_stream("app.example")
+        assert opens_websocket("any.example", None), "a WebSocket without an origin does not come from a browser"
+        assert not opens_websocket("evil.example", "http://evil.example")
+        assert not opens_stream("evil.example")
 
 
 def test_addresses_and_names_of_this_machine_are_accepted(node):

@@ -77,7 +77,9 @@ package final class Authentication: Sendable {
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {
         if let token = credentials.token, !ignoresTokens { return verifier.verify(token, at: wall) }
         let isAllowed = allows(origin: credentials.origin, host: credentials.host)
-        if let cookie = credentials.cookie, let origin = credentials.origin, trusts(origin, host: credentials.host) {
+        if !ignoresTokens, let cookie = credentials.cookie, let origin = credentials.origin,
+            trusts(origin, host: credentials.host)
+        {
             return verifier.verify(cookie, at: wall)
         }
         if let origin = credentials.origin, !isAllowed, credentials.cookie != nil || anonymous != nil {
@@ -94,6 +96,14 @@ package final class Authentication: Sendable {
                         + "add the name to the setting \"hosts\""))
         }
         return .success(anonymous)
+    }
+
+    /// Whether a request passes the checks of `Origin` and `Host` for clients without a token.
+    ///
+    /// A protocol that admits such clients by its own rules must ask this. ``principal(for:at:)`` is not enough,
+    /// because it skips these checks if it refuses the request for another reason.
+    func allowsWithoutToken(origin: String?, host: String?) -> Bool {
+        allows(origin: origin, host: host) && host.map { allows(host: $0, origin: origin) } ?? true
     }
 
     /// Whether anonymous requests with this `Host` header are accepted. They are accepted in three cases:

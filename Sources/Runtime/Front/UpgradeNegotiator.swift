@@ -76,7 +76,11 @@ struct UpgradeNegotiator {
         case .success(let accepted): acceptance = accepted
         }
         if let refusal = admission(of: head) { return refusal }
-        let dialect = endpoint.open(conversationContext(head, subprotocol: acceptance.subprotocol))
+        var context = shared.conversation
+        context.subprotocol = acceptance.subprotocol
+        // A browser always sends `Origin` when it opens a WebSocket.
+        context.isOriginAllowed = head.pageOrigin == nil || allowsWithoutToken(head)
+        let dialect = endpoint.open(context)
         switch dialect.principal(given: principal(head)) {
         case .success(let principal): return accept(head, dialect, acceptance, principal)
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
@@ -113,7 +117,9 @@ struct UpgradeNegotiator {
         let request = StreamRequest(
             query: { head.queryItem($0) }, lastEventID: head.fields["Last-Event-ID"] ?? head.queryItem("lastEventId"),
             time: loop.settings.clock().wall, retryAfter: .milliseconds(Int64.random(in: 500...1_500)))
-        let opened = open(conversationContext(head), request)
+        var context = shared.conversation
+        context.isOriginAllowed = allowsWithoutToken(head)
+        let opened = open(context, request)
         var (verdict, logsInItself) = (self.principal(head), false)
         if case .success(let stream) = opened {
             (verdict, logsInItself) = (stream.principal(given: verdict), stream.authenticatesByMessage)
@@ -155,12 +161,8 @@ struct UpgradeNegotiator {
         return SocketConnection(dialect: dialect, form: .unframed(dialect.encoding), loop: loop, opening: opening)
     }
 
-    private func conversationContext(_ head: RequestHead, subprotocol: String? = nil) -> ConversationContext {
-        var context = shared.conversation
-        context.subprotocol = subprotocol
-        context.isOriginAllowed =
-            head.pageOrigin.map { loop.authentication.allows(origin: $0, host: head.fields["Host"]) } ?? true
-        return context
+    private func allowsWithoutToken(_ head: RequestHead) -> Bool {
+        loop.authentication.allowsWithoutToken(origin: head.pageOrigin, host: head.fields["Host"])
     }
 
     private func principal(_ head: RequestHead) -> Result<Principal, Refusal> {

@@ -4,7 +4,7 @@ import Model
 /// Holds a connection's identity, and checks the tokens that the client sends.
 struct CentrifugoIdentity {
     private let authority: any CentrifugoAuthority
-    /// Whether the `Origin` header of the request names an allowed origin. If not, the client needs a token to connect.
+    /// Whether the request's `Origin` and `Host` headers are allowed. If not, the client needs a token to connect.
     private var isOriginAllowed: Bool
     /// The identity of the client. Before `connect`, it comes from the upgrade request, and is nil if that request was
     /// not authenticated.
@@ -39,8 +39,13 @@ struct CentrifugoIdentity {
         if let token {
             try adopt(token, at: now)
         } else if principal == nil {
-            guard settings.allowsAnonymous, isOriginAllowed else {
+            guard settings.allowsAnonymous else {
                 throw CentrifugoError(.protocolViolation, "\"connect\" needs a token")
+            }
+            guard isOriginAllowed else {
+                throw CentrifugoError(
+                    .protocolViolation, "\"connect\" needs a token, or a site in the settings \"origins\" and \"hosts\""
+                )
             }
             try adopt(nil, at: now)
         } else {
