@@ -641,6 +641,17 @@ def test_the_topics_claim_of_a_roost_token_restricts_the_namespaces(tmp_path, ra
         assert ann.ask("subscribe", channel="payroll") == 103
 
 
+def test_the_topics_claim_of_a_roost_token_restricts_the_personal_channel(tmp_path, raw):
+    without_keys = {"client": {"subscribe_to_user_personal_channel": {"enabled": True}}}
+    narrow, wide = (token("ann", topics={"read": [each]}) for each in ("news", "%23ann"))
+    with Cluster(1, *flags(tmp_path, without_keys), *auth_flags(tmp_path), token=ADMIN) as (node,):
+        assert not raw(node).ask("connect", token=narrow).get("subs")
+        ann = raw(node)
+        assert "#ann" in ann.ask("connect", token=wide)["subs"]
+        assert "client" in ann.ask("refresh", token=wide)
+        assert ann.ask("refresh", token=narrow) == 3005
+
+
 @pytest.mark.parametrize("separator", [",", "#"])
 def test_a_personal_channel_is_closed_to_a_user_whose_name_is_a_part_of_the_owners(nodes, raw, name, separator):
     owner = f"Doe{separator}{name}"

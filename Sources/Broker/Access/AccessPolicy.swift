@@ -82,8 +82,8 @@ package struct AccessPolicy: Equatable, Sendable {
     /// names in other roles.
     package static let centrifugo = "centrifugo"
 
-    /// The default roles. The role `user` can read, write, create and manage all topics except system topics. It can
-    /// also read the system topic `$schedules`, which has the reports about schedules.
+    /// The default roles. The role `user` can read, write, create and manage all topics except system topics and
+    /// ``RestrictedChannels``. It can also read the system topic `$schedules`, which reports on schedules.
     package static let standard: AccessPolicy = {
         guard let schedules = try? TopicFilter("$schedules") else { preconditionFailure("$schedules is a filter") }
         return AccessPolicy(
@@ -356,7 +356,7 @@ extension Principal {
     }
 
     /// Whether the token's `topics` claim allows the action. True if the token has no such claim.
-    func isWithinClaim(_ action: AccessAction, _ name: TopicName) -> Bool {
+    package func isWithinClaim(_ action: AccessAction, _ name: TopicName) -> Bool {
         guard let claim = narrowing else { return true }
         return AccessPolicy.holds(action, on: name) { action, name in
             let filters =

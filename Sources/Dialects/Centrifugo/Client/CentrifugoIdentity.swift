@@ -52,17 +52,27 @@ struct CentrifugoIdentity {
             expiry = principal?.expiry
         }
         var subscriptions = token?.subscriptions ?? []
-        if let prefix = settings.personalPrefix, !user.isEmpty {
-            subscriptions.append((prefix + user, CentrifugoGrant()))
-        }
+        if let personalChannel { subscriptions.append((personalChannel, CentrifugoGrant())) }
         return subscriptions
+    }
+
+    /// The user's personal channel; nil if there is none, or if the token's `topics` claim excludes it.
+    private var personalChannel: String? {
+        guard let prefix = settings.personalPrefix, let principal, !user.isEmpty else { return nil }
+        let name = prefix + user
+        // If the name is invalid, the subscription reports the error.
+        guard let channel = try? CentrifugoChannel(name, settings) else { return name }
+        return principal.isWithinClaim(.read, channel.topic) ? name : nil
     }
 
     mutating func refresh(token text: String, at now: WallTime) throws(CentrifugoError) {
         guard let token = try connectionToken(text, at: now), token.user == user else {
             throw CentrifugoError(.invalidToken, "a refresh needs a token for the same user")
         }
+        let hadPersonalChannel = personalChannel != nil
         try adopt(token, at: now)
+        // The subscription would keep its rights, so make the client reconnect.
+        if hadPersonalChannel, personalChannel == nil { throw CentrifugoError(.connectionExpired) }
     }
 
     /// Sets when the connection expires, as requested through the server API.
