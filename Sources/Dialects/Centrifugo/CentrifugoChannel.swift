@@ -44,7 +44,7 @@ struct CentrifugoChannel {
         let isPrivate = bytes.starts(with: settings.privatePrefix.utf8)
         let rest = bytes.dropFirst(isPrivate ? settings.privatePrefix.utf8.count : 0)
         let prefix = rest.firstIndex(of: UInt8(ascii: ":")).map { String(Substring(rest[..<$0])) } ?? ""
-        guard let namespace = settings.usesRoles ? .unconfigured : settings.namespaces?[prefix] else {
+        guard let namespace = Self.namespace(named: prefix, settings) else {
             throw CentrifugoError(.unknownChannel, "the namespace \"\(prefix)\" is not configured")
         }
         (self.name, self.topic, self.namespace) = (name, topic, namespace)
@@ -62,6 +62,14 @@ struct CentrifugoChannel {
             users = nil
         }
         isPlain = prefix.isEmpty && users == nil
+    }
+
+    private static func namespace(named name: String, _ settings: CentrifugoSettings) -> CentrifugoNamespace? {
+        guard let namespaces = settings.namespaces else { return .unconfigured }
+        // The lookup also accepts other Unicode spellings, whose topics would not count as restricted channels.
+        guard let index = namespaces.index(forKey: name), namespaces.keys[index].utf8.elementsEqual(name.utf8)
+        else { return nil }
+        return namespaces.values[index]
     }
 
     static func escapingDollar(in name: String) -> String {

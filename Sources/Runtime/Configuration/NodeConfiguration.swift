@@ -252,6 +252,11 @@ package struct NodeConfiguration: Sendable {
             var filters: [TopicFilter] = []
             var personal: [PersonalFilter] = []
             for text in texts {
+                if text == "$centrifugo/#" || text == "$centrifugo/+" {
+                    throw .invalid(
+                        key: "roles.\(role).\(name)", source: source, value: text,
+                        expected: "$centrifugo for all restricted channels, or $centrifugo/NAMESPACE")
+                }
                 do {
                     if let filter = try PersonalFilter(text) {
                         personal.append(filter)
