@@ -32,6 +32,7 @@ package struct MemoryGaps {
     ) -> Bool {
         guard offset > 0, let run, memoryPartition.partition.origin == run else { return false }
         if let held = turn.ledger.highWatermark(of: memoryPartition), offset <= held { return false }
+        guard !isDeleted(memoryPartition, turn.ledger) else { return false }
         guard
             origins[run.node, default: OriginGaps()].note(
                 memoryPartition, through: offset, limit: settings.maximumMemoryGaps)
@@ -84,7 +85,7 @@ package struct MemoryGaps {
             }
         }
         if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
-            origins[node]?.remove(memoryPartition)
+            origins[node]?.remove([memoryPartition])
         } else {
             origins[node]?.rotate()
         }
@@ -107,30 +108,39 @@ package struct MemoryGaps {
 
     /// Checks the gaps in the messages from the peer `node`:
     ///
-    /// - Removes the gaps that are filled.
+    /// - Removes the gaps that are filled, and those of deleted topics.
     /// - Abandons the gaps that have timed out, or that the peer can no longer fill.
     /// - Moves on to the next gap if the current fetch takes too long. Only one gap is fetched at a time.
     ///
     /// - Parameter run: the peer's current process; nil if the peer is unreachable.
     /// - Returns: how many gaps were abandoned.
     package mutating func advance(_ node: NodeID, run: Origin?, in turn: inout ReplicationTurn) -> Int {
+        origins[node]?.requeuePostponed()
         guard let queue = origins[node]?.queue else { return 0 }
+        var finished: Set<MemoryPartition> = []
         var givenUp = 0
         for memoryPartition in queue {
             guard let gap = origins[node]?.gaps[memoryPartition] else { continue }
             if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
-                origins[node]?.remove(memoryPartition)
+                finished.insert(memoryPartition)
+            } else if isDeleted(memoryPartition, turn.ledger) {
+                finished.insert(memoryPartition)
             } else if memoryPartition.partition.origin != run || turn.now >= gap.deadline ?? .distantFuture {
                 giveUp(gap, at: memoryPartition, in: &turn)
-                origins[node]?.remove(memoryPartition)
+                finished.insert(memoryPartition)
                 givenUp += 1
             }
         }
+        origins[node]?.remove(finished)
         if let requestedAt = origins[node]?.requestedAt, turn.now - requestedAt >= settings.stallInterval {
             origins[node]?.rotate()
         }
         if origins[node]?.isEmpty == true { origins[node] = nil }
         return givenUp
+    }
+
+    private func isDeleted(_ memoryPartition: MemoryPartition, _ ledger: any ReplicaLedger) -> Bool {
+        ledger.topicEntry(memoryPartition.topic).map { memoryPartition.partition.generation <= $0.ended } ?? false
     }
 
     /// Stops waiting for the missing messages, and reports them as lost. Passes the records that came after the gap to

@@ -6,6 +6,9 @@ import Model
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is currently being fetched.
     private(set) var queue = Deque<MemoryPartition>()
+    /// The partitions that were taken out of `queue` because this node does not know their topics. Otherwise, each new
+    /// gap would check them all again. An entry counts only while its gap is ``Gap/isPostponed``.
+    private var postponed: [MemoryPartition] = []
     private(set) var gaps: [MemoryPartition: Gap] = [:]
     /// The size of the buffered out-of-order records, in bytes.
     private(set) var earlyBytes = 0
@@ -22,6 +25,8 @@ struct OriginGaps {
         var early: [Record] = []
         /// When this node stops waiting for the missing messages; nil until it first requests them.
         var deadline: MonotonicTime?
+        /// Whether the partition is in `postponed` instead of `queue`.
+        var isPostponed = false
     }
 
     var isEmpty: Bool { gaps.isEmpty }
@@ -31,6 +36,7 @@ struct OriginGaps {
     mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if let known = gaps[memoryPartition]?.highWatermark {
             gaps[memoryPartition]?.highWatermark = max(known, highWatermark)
+            requeue(memoryPartition)
             return true
         }
         guard gaps.count < limit else { return false }
@@ -63,12 +69,12 @@ struct OriginGaps {
         memoryPartition: MemoryPartition, after: UInt64
     )? {
         guard requestedAt == nil else { return nil }
-        for _ in 0..<queue.count {
-            let memoryPartition = queue[0]
+        while let memoryPartition = queue.first {
             if gaps[memoryPartition]?.deadline == nil { gaps[memoryPartition]?.deadline = turn.now + timeout }
             // This node does not know the topic yet, because the record of the topic's creation has not arrived.
             guard let held = turn.ledger.highWatermark(of: memoryPartition) else {
-                rotate()
+                gaps[memoryPartition]?.isPostponed = true
+                postponed.append(queue.removeFirst())
                 continue
             }
             requestedAt = turn.now
@@ -77,17 +83,36 @@ struct OriginGaps {
         return nil
     }
 
+    /// Queues the postponed partitions again, because their topics may have arrived.
+    mutating func requeuePostponed() {
+        for memoryPartition in postponed { requeue(memoryPartition) }
+        postponed = []
+    }
+
+    private mutating func requeue(_ memoryPartition: MemoryPartition) {
+        guard gaps[memoryPartition]?.isPostponed == true else { return }
+        gaps[memoryPartition]?.isPostponed = false
+        queue.append(memoryPartition)
+    }
+
     /// Extends the deadline of a gap, because a record has arrived.
     mutating func progressed(_ memoryPartition: MemoryPartition, deadline: MonotonicTime) {
         gaps[memoryPartition]?.deadline = deadline
     }
 
-    mutating func remove(_ memoryPartition: MemoryPartition) {
-        _ = drainEarlyRecords(of: memoryPartition)
-        gaps[memoryPartition] = nil
-        guard queue.first == memoryPartition else { return queue.removeAll { $0 == memoryPartition } }
-        requestedAt = nil
-        queue.removeFirst()
+    /// Removes gaps. This takes one pass over the queue, unless only the first gap is removed.
+    mutating func remove(_ memoryPartitions: Set<MemoryPartition>) {
+        guard !memoryPartitions.isEmpty else { return }
+        for memoryPartition in memoryPartitions {
+            _ = drainEarlyRecords(of: memoryPartition)
+            gaps[memoryPartition] = nil
+        }
+        if let first = queue.first, memoryPartitions.contains(first) {
+            requestedAt = nil
+            queue.removeFirst()
+            if memoryPartitions.count == 1 { return }
+        }
+        queue.removeAll(where: memoryPartitions.contains)
     }
 
     /// Moves the first partition to the end of the queue, so that the second partition is fetched next.

@@ -238,6 +238,41 @@ struct MemoryGapsTests {
         #expect(!gaps.note(place, through: 1, of: origin, in: &turn) && gaps.nodes.isEmpty)
     }
 
+    @Test("end with their topic")
+    func deletedTopic() {
+        var gaps = MemoryGaps(ReplicationSettings())
+        var turn = ReplicationTurn(at: .zero, ledger: ledger)
+        #expect(gaps.note(place, through: 3, message(3), of: origin, in: &turn))
+        _ = ledger.sequencer.destroy(place.topic, at: ledger.wall, into: &ledger.batch)
+        #expect(gaps.advance(origin.node, run: origin, in: &turn) == 0 && gaps.nodes.isEmpty)
+        #expect(!gaps.note(place, through: 4, of: origin, in: &turn))
+    }
+
+    @Test(
+        "in unknown topics do not slow down new gaps, and are fetched once the topic arrives", arguments: [true, false])
+    func unknownTopics(getsAnotherMessage: Bool) throws {
+        var gaps = MemoryGaps(ReplicationSettings())
+        var turn = ReplicationTurn(at: .zero, ledger: ledger)
+        let unknown = try (0..<1_000).map {
+            MemoryPartition(topic: try TopicName("t\($0)"), partition: place.partition)
+        }
+        for each in unknown {
+            _ = gaps.note(each, through: 1, of: origin, in: &turn)
+            #expect(gaps.nextFetch(from: origin.node, in: &turn) == nil)
+        }
+        #expect(ledger.lookups <= 2 * unknown.count)
+        _ = ledger.sequencer.create(
+            unknown[500].topic, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(),
+            at: ledger.wall, into: &ledger.batch)
+        if getsAnotherMessage {
+            _ = gaps.note(unknown[500], through: 2, of: origin, in: &turn)
+        } else {
+            _ = gaps.advance(origin.node, run: origin, in: &turn)
+        }
+        #expect(gaps.nextFetch(from: origin.node, in: &turn)?.memoryPartition == unknown[500])
+        #expect(gaps.advance(origin.node, run: nil, in: &turn) == unknown.count && gaps.nodes.isEmpty)
+    }
+
     @Test("are given up if the publishing node is unreachable or too slow, but messages that arrived early are kept")
     func givenUp() {
         let settings = ReplicationSettings()

@@ -7,6 +7,8 @@ final class BenchLedger: ReplicaLedger {
     var sequencer: Sequencer
     var batch: [Sequenced] = []
     var hasRoom = true
+    /// How often `highWatermark(of:)` was called.
+    private(set) var lookups = 0
 
     init(node: UInt64) {
         let origin = Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: node * 100))
@@ -32,7 +34,8 @@ final class BenchLedger: ReplicaLedger {
     func learn(_ clock: WallTime, of peer: NodeID) { sequencer.learn(clock, of: peer, at: wall) }
 
     func highWatermark(of place: MemoryPartition) -> UInt64? {
-        sequencer.highWatermark(of: place.topic, place.partition)
+        lookups += 1
+        return sequencer.highWatermark(of: place.topic, place.partition)
     }
 
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
