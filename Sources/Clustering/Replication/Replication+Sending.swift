@@ -89,7 +89,7 @@ extension Replication {
         lanes[index].ownInterest.start(change)
     }
 
-    /// Resends all unacknowledged frames if the peer has acknowledged nothing for `resendInterval`. If the peer has
+    /// Resends the unacknowledged frames if the peer has acknowledged nothing for `resendInterval`. If the peer has
     /// also stopped sending, resends only the oldest frame as a probe.
     private mutating func resend(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         let isSilent = turn.now - lanes[index].lastHeard >= settings.stallInterval

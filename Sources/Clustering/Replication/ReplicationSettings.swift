@@ -29,7 +29,7 @@ package struct ReplicationSettings: Sendable {
     package let tickInterval: Duration = .milliseconds(125)
     /// How often this node sends its clock reading to each peer.
     package let clockInterval: Duration = .seconds(10)
-    /// How long to wait for an acknowledgement before all unacknowledged frames are sent again.
+    /// How long to wait for an acknowledgement before the unacknowledged frames are sent again.
     package let resendInterval: Duration = .milliseconds(250)
     /// How long this node may delay the acknowledgement of a frame. The delay lets one acknowledgement report both that
     /// the frame has arrived and that it is synced. The delay must be much shorter than ``resendInterval``, or the

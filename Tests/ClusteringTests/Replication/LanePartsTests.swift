@@ -43,6 +43,17 @@ struct SendWindowTests {
         #expect(window.silence(at: .zero + .seconds(2)) == .seconds(2))
     }
 
+    @Test("resends a long backlog only once the peer has shown that it lacks it", arguments: [true, false])
+    func longBacklog(wasLost: Bool) {
+        var window = window(frames: 1_000)
+        func count(_ seconds: Int) -> Int {
+            window.framesToResend(after: .seconds(1), isProbe: false, at: .zero + .seconds(seconds)).count
+        }
+        #expect([count(1), count(2), count(2)] == [256, 256, 0])
+        _ = window.acknowledge(received: wasLost ? 256 : 300, durable: 0, at: .zero + .seconds(2))
+        #expect([count(2), count(2)] == [wasLost ? 744 : 0, 0])
+    }
+
     @Test("counts this node's records as durable when the peer has synced them, and ignores invalid acknowledgements")
     func durable() {
         var window = window(frames: 3)

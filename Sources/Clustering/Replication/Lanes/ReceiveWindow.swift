@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The receiving side of a connection to a peer: which frames have arrived from the peer, and which of them are synced
@@ -8,7 +9,7 @@ package struct ReceiveWindow {
     /// The last frame whose records are all synced on this node.
     package private(set) var durable: UInt64 = 0
     /// Received frames that are not durable yet, oldest first.
-    private var unsynced: [UnsyncedFrame] = []
+    private var unsynced = Deque<UnsyncedFrame>()
     /// Whether an acknowledgement must be sent.
     package private(set) var owesAcknowledgement = false
     /// The number and total size of the frames whose acknowledgement is being delayed.
@@ -76,12 +77,12 @@ package struct ReceiveWindow {
     ///   - position: returns the position of the peer's last record that this node has synced in a given ``Slot``.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
-        let done = unsynced.prefix { frame in
+        let count = unsynced.prefix { frame in
             frame.sequence <= sequence && frame.early.allSatisfy { position($0.key) >= $0.value }
-        }
-        guard let last = done.last else { return }
-        durable = last.number
-        unsynced.removeFirst(done.count)
+        }.count
+        guard count > 0 else { return }
+        durable = unsynced[count - 1].number
+        unsynced.removeFirst(count)
         owesAcknowledgement = true
     }
 

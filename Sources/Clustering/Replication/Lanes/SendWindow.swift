@@ -23,6 +23,12 @@ package struct SendWindow {
     private var lastReceipt: MonotonicTime
     /// The peer has synced all of this node's records up to this local sequence number.
     package private(set) var ownDurable: UInt64 = 0
+    /// The last frame of the latest resend, if that resend stopped at `resendLimit`.
+    private var resentThrough: UInt64?
+
+    /// How many frames are resent after a timeout. A peer that is merely slow would fall further behind if it got tens
+    /// of thousands of duplicates each time.
+    private static let resendLimit = 256
 
     package init(at now: MonotonicTime) {
         lastProgress = now
@@ -108,15 +114,19 @@ package struct SendWindow {
     }
 
     /// Returns the unacknowledged frames that must be sent again. The result is empty until `interval` has passed since
-    /// the last acknowledgement or resend.
+    /// the last acknowledgement or resend. Of a long backlog, it has only the oldest frames. If the peer then
+    /// acknowledges exactly these, it must have dropped the others, and the next call returns them all.
     ///
     /// - Parameter isProbe: true to return only the oldest frame. Use it to test whether a silent peer is reachable.
     package mutating func framesToResend(
         after interval: Duration, isProbe: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {
-        guard !unreceived.isEmpty, now - lastProgress >= interval else { return [] }
+        let needsRest = resentThrough == received && !isProbe
+        guard !unreceived.isEmpty, needsRest || now - lastProgress >= interval else { return [] }
         lastProgress = now
-        return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
+        let frames = unreceived.prefix(isProbe ? 1 : needsRest ? .max : Self.resendLimit)
+        resentThrough = !isProbe && frames.count < unreceived.count ? frames.last?.sequence : nil
+        return frames.map { ($0.sequence, $0.body) }
     }
 
     /// Takes envelopes (messages between event loops) out of the unacknowledged frames, so that the caller can return
