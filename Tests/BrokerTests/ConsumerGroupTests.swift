@@ -355,6 +355,35 @@ final class ConsumerGroupTests {
         #expect(received == payloads)
     }
 
+    @Test("offers ever fewer messages to a member that keeps declining, and all of them once it has room")
+    func keepsDeclining() {
+        let alice = member("alice")
+        var answers: [PeerMessage] = []
+        var offers = 0
+        bench.losesPeerMessage = { message in
+            guard case .consumer(.assigned) = message,
+                case .declined(let answer, _, _) = PayloadBudget.refusal(of: message)
+            else { return false }
+            answers.append(answer)
+            offers += 1
+            return true
+        }
+        func declineAll() {
+            while let answer = answers.popLast() { bench.run { [bench] in $0.route(answer, at: bench.now, into: &$1) } }
+        }
+        publish("jobs/alice", numbers(20))
+        declineAll()
+        for _ in 0..<150 {
+            bench.wait(.milliseconds(200))
+            declineAll()
+        }
+        // Two full windows, and then one message after each pause.
+        #expect((41...50).contains(offers))
+        bench.losesPeerMessage = { _ in false }
+        for _ in 0..<40 { bench.wait(.milliseconds(200)) }
+        #expect(process(alice) == numbers(20))
+    }
+
     @Test("repeats a message after the ack timeout if a full inbox has dropped the acknowledgement")
     func droppedAcknowledgement() {
         let alice = member("alice")

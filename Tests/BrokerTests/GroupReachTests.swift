@@ -32,7 +32,7 @@ extension GroupTests {
             guard case .work(let work)? = bench.peerMessages.last?.peerMessage else { break }
             #expect(attempts(bench) == [1])
             bench.run { $0.lost(.work(work), at: bench.now, into: &$1) }
-            bench.wait(.milliseconds(200))
+            bench.wait(.milliseconds(6_400))  // the longest pause
         }
         #expect(attempts(bench) == [1])
         bench.wait(.seconds(30))

@@ -168,6 +168,8 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case steps
     /// Ends a pause, after which the consumer tries again to send or read messages.
     case retry
+    /// A group may send more messages to a member that has declined one.
+    case throttle
     case ackTimeout
     /// The consumer tries again to join the groups that were full.
     case rejoin

@@ -81,8 +81,9 @@ final class ConsumerHandler {
         }
         switch deadline {
         case .steps: consumerLifecycle.runSteps(of: consumer, &turn)
-        case .retry:
-            consumers.groups[consumer.key]?.endPauses()
+        case .retry: consumerSender.serve(consumer, &turn)
+        case .throttle:
+            consumers.groups[consumer.key]?.growWindows(context.settings.groups, &turn)
             consumerSender.serve(consumer, &turn)
         case .rejoin: sharing.rejoinGroups(consumer, &turn)
         case .poll: consumerSender.resumePolledTopics(of: consumer, &turn)

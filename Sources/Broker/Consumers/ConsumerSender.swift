@@ -265,12 +265,12 @@ final class ConsumerSender {
         let member = dispatcher.window[number]?.member
         if let member { consumers.groups[dispatcher.key]?.unassign(from: member) }
         if isCompleted {
+            if let member { consumers.groups[dispatcher.key]?.acknowledged(by: member) }
             dispatcher.window.remove(number)
             dispatcher.saves?.value.noteProgress(&turn)
         } else if let member {
             dispatcher.window.requeue(number, wasDeclined: true)
-            consumers.groups[dispatcher.key]?.pause(member)
-            dispatcher.retry(after: context.settings.groups.pause, &turn)
+            consumers.groups[dispatcher.key]?.pause(member, context.settings.groups, &turn)
         }
         serve(dispatcher, &turn)
     }

@@ -33,8 +33,7 @@ package struct GroupDispatcher {
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
-    /// The members that are paused because they declined a message, sorted by `until`.
-    private var paused = Deque<(session: String, until: MonotonicTime)>()
+    private var throttles = MemberThrottles()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
     /// The user whose budget pays for the messages that this group tracks (``entryCount``). When a member joins an
@@ -167,6 +166,7 @@ package struct GroupDispatcher {
             if let flight = revoke(number, from: session) { removed.append((number, flight)) }
         }
         members.remove(session)
+        throttles.remove(session)
         return removed
     }
 
@@ -176,19 +176,19 @@ package struct GroupDispatcher {
     ///
     /// - Parameter unreachable: nodes whose members get no messages.
     mutating func chooseMember(
-        for work: Work, within limits: (messages: Int, bytes: Int), avoiding unreachable: Set<NodeID>,
-        at now: MonotonicTime
+        for work: Work, within limits: (messages: Int, bytes: Int), avoiding unreachable: Set<NodeID>
     ) -> ConnectionAddress? {
         members.avoid(unreachable)
-        while let first = paused.first, first.until <= now {
-            _ = paused.popFirst()
-            members.edit(first.session) { $0.isUnavailable = false }
-        }
         return members.choose(below: limits.messages) { $0.load == 0 || $0.bytes + work.bytes <= limits.bytes }
     }
 
-    /// The time at which the next member's pause ends; nil if no member is paused.
-    var nextWake: MonotonicTime? { paused.first?.until }
+    /// Grows the windows of the throttled members that are due.
+    mutating func growWindows(at now: MonotonicTime, _ settings: ShardSettings.GroupSettings) {
+        throttles.growWindows(of: &members, at: now, settings)
+    }
+
+    /// When the next member's window grows; the distant future if no member is throttled.
+    var nextWake: MonotonicTime { throttles.nextDeadline }
 
     /// Marks a message as in flight to a member.
     mutating func markInFlight(
@@ -217,12 +217,12 @@ package struct GroupDispatcher {
         return flight
     }
 
-    /// Pauses delivery to a member until `time`. `time` must not decrease from one call to the next.
-    mutating func pause(_ session: String, until time: MonotonicTime) {
-        guard members[session]?.isUnavailable == false else { return }
-        members.edit(session) { $0.isUnavailable = true }
-        paused.append((session, time))
+    /// Pauses delivery to a member that has declined a message.
+    mutating func pause(_ session: String, at now: MonotonicTime, _ settings: ShardSettings.GroupSettings) {
+        throttles.pause(session, of: &members, at: now, settings)
     }
+
+    mutating func acknowledged(by session: String) { throttles.acknowledged(by: session, of: &members) }
 
     /// Removes the messages for which `isGone` returns true, whether they wait for a member or are ``exhausted``.
     mutating func dropWaiting(where isGone: (Work) -> Bool) {

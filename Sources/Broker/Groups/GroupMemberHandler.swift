@@ -94,7 +94,7 @@ final class GroupMemberHandler {
     }
 
     /// Gives a delivery back to its group, without counting a delivery attempt. The group then sends nothing to this
-    /// member for ``ShardSettings/GroupSettings/pause``.
+    /// member for at least ``ShardSettings/GroupSettings/pause``.
     private func decline(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {
         switch delivery {
         case .queueGroup(let work):

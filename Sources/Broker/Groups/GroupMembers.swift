@@ -46,7 +46,7 @@ package struct GroupMembers {
 }
 
 /// A member of a group, on any node.
-struct GroupMember: Assignee {
+struct GroupMember: ThrottledAssignee {
     let address: ConnectionAddress
     let account: GroupBudget.Account
     /// How long the member has to acknowledge a message.
@@ -54,10 +54,11 @@ struct GroupMember: Assignee {
     /// The delivery numbers of the member's in-flight messages.
     var inFlight: Set<UInt64> = []
     var bytes = 0
-    /// Whether the member is briefly paused because it declined a message.
-    var isUnavailable = false
+    var throttledWindow = Int.max
 
     var load: Int { inFlight.count }
+
+    var isUnavailable: Bool { load >= throttledWindow }
 
     init(address: ConnectionAddress, user: String, ackTimeout: Duration) {
         self.address = address

@@ -11,6 +11,8 @@ package struct GroupRounds {
     private var dueAt = MonotonicTime.distantFuture
     /// The groups that have messages to dispatch or a log read to retry. They are processed at `dueAt`.
     private var deferred: Set<GroupKey> = []
+    /// The groups that wait for a throttled member. They take part in no round before their time.
+    private var sleeping = DeadlineQueue<GroupKey>()
     /// The groups that are due to dispatch, in order. They may need more than one turn.
     private var due = ArrivalList<GroupKey>()
     /// The groups with progress that is not written to `$groups` yet.
@@ -37,6 +39,7 @@ package struct GroupRounds {
     package mutating func beginRound(at now: MonotonicTime) -> Bool {
         guard dueAt <= now else { return false }
         dueAt = .distantFuture
+        deferred.formUnion(sleeping.removeDue(at: now))
         return true
     }
 
@@ -45,13 +48,14 @@ package struct GroupRounds {
     /// - Parameter time: when the caller has more work; the distant future if it has none.
     package mutating func endRound(nextWorkAt time: MonotonicTime, _ turn: inout Turn) {
         if !due.isEmpty { schedule(at: turn.now.monotonic + .milliseconds(1), &turn) }
-        let next = min(time, saveAt)
+        let next = min(time, saveAt, sleeping.next)
         if next < .distantFuture { schedule(at: max(next, turn.now.monotonic + .milliseconds(20)), &turn) }
     }
 
     /// Forgets all work of a group.
     package mutating func remove(_ key: GroupKey) {
         deferred.remove(key)
+        sleeping.cancel(key)
         due.remove(key)
         unsaved.remove(key)
     }
@@ -60,6 +64,13 @@ package struct GroupRounds {
 
     /// Lets a group dispatch in the next round. Does not schedule that round.
     package mutating func deferDispatch(of key: GroupKey) { deferred.insert(key) }
+
+    /// Schedules a round in which a group dispatches. Does nothing if `time` is the distant future.
+    mutating func wake(_ key: GroupKey, at time: MonotonicTime, _ turn: inout Turn) {
+        guard time < .distantFuture else { return }
+        sleeping.schedule(key, at: time)
+        schedule(at: time, &turn)
+    }
 
     /// Lets several groups dispatch in the next round. Does not schedule that round.
     package mutating func deferDispatch(of keys: some Sequence<GroupKey>) { deferred.formUnion(keys) }

@@ -390,6 +390,7 @@ package struct QueueGroups {
         guard deadLetters.admitDispatch(of: key, exhaustedCount: dispatchers[existing: key].exhausted.count) else {
             return
         }
+        dispatchers[existing: key].growWindows(at: turn.now.monotonic, settings.groups)
         while let work = dispatchers[existing: key].next() {
             if let expiry = work.message?.expiry, expiry <= turn.now.wall {
                 noteProgress(of: key, &turn)
@@ -397,14 +398,10 @@ package struct QueueGroups {
             }
             let limits = (messages: allowance(of: key).window, bytes: settings.groups.windowBytes)
             guard
-                let address = dispatchers[existing: key].chooseMember(
-                    for: work, within: limits, avoiding: unreachable, at: turn.now.monotonic)
+                let address = dispatchers[existing: key].chooseMember(for: work, within: limits, avoiding: unreachable)
             else {
                 dispatchers[existing: key].requeue(work)
-                if let time = dispatchers[existing: key].nextWake {
-                    rounds.deferDispatch(of: key)
-                    rounds.schedule(at: time, &turn)
-                }
+                rounds.wake(key, at: dispatchers[existing: key].nextWake, &turn)
                 break
             }
             guard let item = work.item else {
@@ -441,6 +438,7 @@ package struct QueueGroups {
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
     {
         guard let (key, work) = revoke(id, from: session, &turn) else { return }
+        dispatchers[existing: key].acknowledged(by: session)
         if work.isHandedOver {
             dispatchers[existing: key].lateAcknowledgements.insert(
                 after: work.offset - 1, through: work.offset, of: work.partition)
@@ -456,7 +454,7 @@ package struct QueueGroups {
         var work = given
         work.attempts -= 1
         dispatchers[existing: key].putBackDeclined(work)
-        dispatchers[existing: key].pause(session, until: turn.now.monotonic + settings.groups.pause)
+        dispatchers[existing: key].pause(session, at: turn.now.monotonic, settings.groups)
         dispatch(key, &topics, &turn)
     }
 

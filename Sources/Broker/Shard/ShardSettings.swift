@@ -245,7 +245,7 @@ package struct ShardSettings: Sendable {
         package let windowBytes = 1 << 20
         /// How many times a message is delivered before it becomes a dead letter; default 5.
         package var attempts = 5
-        /// How long a group member is paused after it declines a message; default 200 ms.
+        /// How long a group member is paused after it first declines a message (``MemberThrottles``); default 200 ms.
         package let pause: Duration = .milliseconds(200)
         /// The maximum delay before a group's progress is written to `$groups`; default 1 s. After a crash, messages
         /// acknowledged since the last write are redelivered.

@@ -148,6 +148,27 @@ struct QueueGroupsTests {
         #expect(work(in: turn).map(\.session) == ["x", "y"] && work(in: turn).map(\.attempt) == [1, 1])
     }
 
+    @Test("offer one message after each pause to a member that keeps declining, and more once it accepts")
+    func slowStart() {
+        let start = start()
+        var topics = start.1
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
+        var turn = Turn()
+        groups.memberChanged(member("x"), &topics, &turn)
+        for _ in 0..<100 { publish(start.0, to: &groups, &topics, &turn) }
+        var counts = [work(in: turn).count]
+        for round in 1...6 {
+            if round <= 3 { for each in work(in: turn) { groups.declined(each.id, by: "x", &topics, &turn) } }
+            // A new turn would use the same delivery numbers again.
+            let lastNumber = turn.nextNumber()
+            turn = Turn(after: .seconds(round))
+            while turn.nextNumber() < lastNumber {}
+            publish(start.0, to: &groups, &topics, &turn)
+            counts.append(work(in: turn).count)
+        }
+        #expect(counts == [64, 64, 1, 1, 4, 16, 43])
+    }
+
     @Test("end with their last member, if nobody acknowledges, and with their topic")
     func ends() {
         let start = start()

@@ -92,7 +92,7 @@ struct ConsumerGroup {
     /// Balances messages across the members. A balancer prefers the members on its `home` node, but this group must
     /// treat all members equally. So `home` is 0, an id that no node has.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
-    private var paused = ArrivalList<String>()
+    private var throttles = MemberThrottles()
     /// The topics that have messages waiting for a free group member. Members with the same permissions share one list,
     /// keyed by the hash of those permissions (``SharingMember/rights``). Each list holds only topics that its members
     /// may consume. A topic can be in several lists.
@@ -110,13 +110,13 @@ struct ConsumerGroup {
     /// Whether this loop has closed the dispatcher to save memory. See ``GroupMemory``.
     private(set) var isSuspended = false
 
-    private struct Load: Assignee {
+    private struct Load: ThrottledAssignee {
         let address: ConnectionAddress
         let limit: Int
         var load = 0
-        var isPaused = false
+        var throttledWindow = Int.max
 
-        var isUnavailable: Bool { isPaused || load >= limit }
+        var isUnavailable: Bool { load >= min(limit, throttledWindow) }
     }
 
     /// Members that have the same ``SharingMember/rights``, and thus the same user.
@@ -185,7 +185,7 @@ struct ConsumerGroup {
         members.shrinkIfSparse()
         counts.remove(from: name)
         loads.remove(name)
-        paused.remove(name)
+        throttles.remove(name)
     }
 
     private mutating func addToIndexes(_ member: SharingMember, named name: String) {
@@ -224,8 +224,8 @@ struct ConsumerGroup {
     /// opens the dispatcher again.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
         (dispatcher, isStarted, waiting, polled) = (nil, false, [:], ArrivalList())
-        for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }
-        endPauses()
+        for name in members.keys.sorted() { loads.edit(name) { $0 = Load(address: $0.address, limit: $0.limit) } }
+        throttles = MemberThrottles()
         turn.schedule(.consumerGroup(key), at: turn.now.monotonic + delay)
     }
 
@@ -258,15 +258,22 @@ struct ConsumerGroup {
 
     mutating func unassign(from name: String) { loads.edit(name) { $0.load = max(0, $0.load - 1) } }
 
-    /// Stops sending messages to a member until ``endPauses()`` is called.
-    mutating func pause(_ name: String) {
-        paused.append(name)
-        loads.edit(name) { $0.isPaused = true }
+    mutating func acknowledged(by name: String) { throttles.acknowledged(by: name, of: &loads) }
+
+    /// Pauses delivery to a member that has declined a message.
+    mutating func pause(_ name: String, _ settings: ShardSettings.GroupSettings, _ turn: inout Turn) {
+        throttles.pause(name, of: &loads, at: turn.now.monotonic, settings)
+        scheduleThrottles(&turn)
     }
 
-    mutating func endPauses() {
-        for name in paused { loads.edit(name) { $0.isPaused = false } }
-        paused = ArrivalList()
+    /// Grows the windows of the throttled members that are due.
+    mutating func growWindows(_ settings: ShardSettings.GroupSettings, _ turn: inout Turn) {
+        throttles.growWindows(of: &loads, at: turn.now.monotonic, settings)
+        scheduleThrottles(&turn)
+    }
+
+    private func scheduleThrottles(_ turn: inout Turn) {
+        if let dispatcher { turn.schedule(.consumer(dispatcher, .throttle), at: throttles.nextDeadline) }
     }
 
     // MARK: Postponed topics
