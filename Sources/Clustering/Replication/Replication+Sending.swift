@@ -132,7 +132,8 @@ extension Replication {
         guard lanes[index].isReachable, lanes[index].interest.version > 0, lanes[index].acceptsItems(settings) else {
             return
         }
-        let marks = lanes[index].drainHighWatermarks(ledger)
+        let topics = publishedTopics
+        let marks = lanes[index].drainHighWatermarks(topics: topics, ledger: ledger)
         for start in stride(from: 0, to: marks.count, by: LaneItem.maximumHighWatermarks) {
             let end = min(marks.count, start + LaneItem.maximumHighWatermarks)
             lanes[index].append(.highWatermarks(Array(marks[start..<end])))

@@ -1,4 +1,5 @@
 import Clustering
+import Journal
 import Model
 import Testing
 
@@ -117,5 +118,35 @@ struct InterestUpdatesTests {
         let found = advance(at: updates.nextDeadline)
         #expect(found == ["a", "b", "c"])
         #expect(interest.version == 1)
+    }
+}
+
+@Suite("The offsets that a peer gets after records were skipped")
+struct SkippedRecordsTests {
+    @Test("are sent in parts, and cover all its topics even if records keep being skipped")
+    func parts() throws {
+        let ledger = BenchLedger(node: 1)
+        var topics = PublishedTopics()
+        for number in 0..<5_000 {
+            let name = try TopicName("\(number % 2)/\(number)")
+            _ = ledger.sequencer.create(
+                name, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(),
+                at: ledger.wall, into: &ledger.batch)
+            let draft = Draft(
+                topic: name, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+                payload: Array("1".utf8))
+            _ = ledger.sequencer.publish(draft, at: ledger.wall, into: &ledger.batch)
+        }
+        for item in ledger.batch { topics.published(item.record) }
+        var interest = PeerInterest()
+        interest.apply(base: 0, version: 1, added: [try TopicFilter("0/+")], removed: [])
+        let tail = RecordTail(limit: 1, coveredFrom: 1, positions: [UInt64](repeating: 0, count: Slot.count))
+        var push = RecordPush()
+        var counts: [Int] = []
+        for round in 0..<7 {
+            if round < 2 { _ = push.start(from: VersionVector(), of: ledger.origin, tail: tail) }
+            counts.append(push.drainHighWatermarks(&interest, topics: topics, ledger: ledger).count)
+        }
+        #expect(counts == [1_024, 1_024, 452, 1_024, 1_024, 452, 0])
     }
 }

@@ -284,9 +284,9 @@ struct PeerInterestTests {
         interest.apply(base: 2, version: 3, added: [], removed: [rooms])
         #expect(wantsLobby() && interest.version == 1)
         interest.apply(base: 0, version: 4, added: [news], removed: [])
-        #expect(!wantsLobby() && interest.filters == [news])
+        #expect(!wantsLobby() && interest.contains(news))
         interest.apply(base: 4, version: 5, added: [], removed: [news])
-        #expect(interest.filters.isEmpty && interest.version == 5)
+        #expect(!interest.contains(news) && interest.version == 5)
     }
 }
 

@@ -258,8 +258,8 @@ struct Lane {
     }
 
     /// Returns the high watermarks (the last offsets of memory topics) that must be sent to the peer now.
-    mutating func drainHighWatermarks(_ ledger: any ReplicaLedger) -> [HighWatermark] {
-        push.drainHighWatermarks(&interest, ledger: ledger)
+    mutating func drainHighWatermarks(topics: PublishedTopics, ledger: any ReplicaLedger) -> [HighWatermark] {
+        push.drainHighWatermarks(&interest, topics: topics, ledger: ledger)
     }
 
     /// Encodes a frame with the current acknowledgements.

@@ -10,9 +10,6 @@ package struct PeerInterest {
 
     package init() {}
 
-    /// The filters, sorted.
-    package var filters: [TopicFilter] { wanted.filters }
-
     /// Whether the peer has announced exactly this filter.
     package func contains(_ filter: TopicFilter) -> Bool { wanted[filter] != nil }
 

@@ -40,6 +40,9 @@ package struct RecordPush {
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasSkippedRecords = false
+    /// After records were skipped, the peer gets the offsets of all its topics. This is the number of the last of the
+    /// ``PublishedTopics`` that was checked for this; nil if no such scan is running.
+    private var scanPosition: UInt64?
     /// Whether the next item needs a newer wire format than the peer supports. If so, the peer gets nothing more until
     /// it is upgraded.
     package private(set) var isOutdated = false
@@ -152,19 +155,39 @@ package struct RecordPush {
     /// Returns the latest offsets of the topics that the peer subscribes to. The peer uses these offsets to detect lost
     /// messages.
     ///
-    /// Normally, the result has only the offsets that changed since the last call. It has all offsets if this node may
-    /// have skipped messages while sending to the peer.
-    package mutating func drainHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
-        -> [HighWatermark]
-    {
-        if hasSkippedRecords, case .tail = source {
-            hasSkippedRecords = false
-            for mark in ledger.highWatermarks(matching: interest.filters) { highWatermarks[mark.topic] = mark }
+    /// Normally, the result has only the offsets that changed since the last call. If this node may have skipped
+    /// messages while sending to the peer, the next calls return all offsets, a part at a time.
+    package mutating func drainHighWatermarks(
+        _ interest: inout PeerInterest, topics: PublishedTopics, ledger: any ReplicaLedger
+    ) -> [HighWatermark] {
+        if case .tail = source {
+            let names: [TopicFilter] = scanNext(of: topics).filter { interest.wants($0) }.map { TopicFilter($0) }
+            if !names.isEmpty {
+                for mark in ledger.highWatermarks(matching: names) { highWatermarks[mark.topic] = mark }
+            }
         }
         guard !highWatermarks.isEmpty else { return [] }
         let marks = highWatermarks.values.sorted(by: { $0.topic < $1.topic }).filter { interest.wants($0.topic) }
         highWatermarks.removeAll()
         return marks
+    }
+
+    private static let topicsPerScanStep = 2_048
+
+    /// Returns the next topics whose messages may have been skipped. A scan always runs to its end before a new one
+    /// starts, so that the last topics get their turn.
+    private mutating func scanNext(of topics: PublishedTopics) -> [TopicName] {
+        if hasSkippedRecords, scanPosition == nil {
+            hasSkippedRecords = false
+            scanPosition = 0
+        }
+        var names: [TopicName] = []
+        while names.count < Self.topicsPerScanStep, let position = scanPosition {
+            let next = topics.next(after: position)
+            scanPosition = next?.number
+            if let next { names.append(next.name) }
+        }
+        return names
     }
 
     // MARK: Reading
