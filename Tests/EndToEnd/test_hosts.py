@@ -92,6 +92,22 @@ def test_invalid_credentials_do_not_turn_off_the_host_check(node, junk):
     assert ask(node, host, "GET", "/api/v1/topics", *lines)[0] == 403
 
 
+@pytest.mark.parametrize(
+    "host, status", [("127.0.0.2", 200), ("[::1]", 200), ("localhost", 200), ("127.0.0.-0", 403), ("127.0.0.+1", 403)]
+)
+def test_a_name_that_resembles_a_loopback_address_is_not_a_trusted_origin(node, host, status):
+    assert ask(node, node.front, "GET", "/api/v1/topics", f"Origin: http://{host}:3000")[0] == status
+
+
+def test_another_site_cannot_tell_which_topics_exist_from_requests_without_an_origin(node):
+    def statuses(site):
+        paths = ["/api/v1/topics/present", "/api/v1/topics/absent"]
+        return [ask(node, node.front, "GET", path, f"Sec-Fetch-Site: {site}")[0] for path in paths]
+
+    assert node.call("POST", "/api/v1/topics", {"name": "present"})[0] == 201
+    assert (statuses("same-origin"), statuses("cross-site")) == ([200, 404], [403, 403])
+
+
 def test_an_open_node_ignores_the_cookie_of_another_application(node):
     assert ask(node, node.front, "GET", "/api/v1/topics", f"Origin: http://{node.front}", "Cookie: token=x")[0] == 200
 

@@ -18,6 +18,16 @@ package struct Credentials: Sendable, Equatable {
         self.origin = origin
         self.host = host
     }
+
+    /// The origin of the page that sent a request, from the headers `Origin` and `Sec-Fetch-Site`.
+    ///
+    /// Another website can send a request through an element such as `<img>` or `<link>`, and the browser then sends no
+    /// `Origin` header. Such a request gets the origin `"null"`, so that it is not mistaken for a request from a
+    /// non-browser client.
+    static func pageOrigin(_ origin: String?, fetchSite: @autoclosure () -> String?) -> String? {
+        if let origin { return origin }
+        return fetchSite() == "cross-site" ? "null" : nil
+    }
 }
 
 /// Authenticates requests. All endpoints of a node use the same rules.
@@ -143,8 +153,7 @@ package final class Authentication: Sendable {
     /// `127.0.0.1.example` can resolve to any address.
     private func isLoopback(_ authority: String) -> Bool {
         guard let host = (HostPort(authority) ?? HostPort(authority + ":0"))?.host else { return false }
-        if host == "localhost" || host == "::1" { return true }
-        let parts = host.split(separator: ".", omittingEmptySubsequences: false)
-        return parts.count == 4 && parts[0] == "127" && parts.allSatisfy { UInt8($0) != nil }
+        guard let address = NetworkAddress(host) else { return host == "localhost" }
+        return AddressBlock.loopback.contains { $0.contains(address) }
     }
 }

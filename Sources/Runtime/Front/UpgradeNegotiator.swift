@@ -230,13 +230,8 @@ extension RequestHead {
     fileprivate var allowsReuseAfterRefusal: Bool { isPersistent && method == "GET" && !announcesBody }
 
     /// The origin of the page that sent the request.
-    ///
-    /// Another website can request an event stream through an `<img>` element, and the browser then sends no `Origin`
-    /// header. Such a request gets the origin `"null"`, so that it is not mistaken for a request from a non-browser
-    /// client.
     fileprivate var pageOrigin: String? {
-        if let origin = fields["Origin"] { return origin }
-        return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
+        Credentials.pageOrigin(fields["Origin"], fetchSite: fields["Sec-Fetch-Site"])
     }
 
     /// Whether the client claims to be the admin console. When an operator drains the node, other clients are

@@ -406,10 +406,11 @@ struct RESTEndpoint: Sendable {
 
     func credentials(of request: Request) -> Credentials {
         let headers = request.headers
+        let fetchSite: String? = headers.first { $0.name.canonicalName == "sec-fetch-site" }?.value
         return Credentials(
             token: bearerToken(headers[.authorization]) ?? request.query("token"),
-            cookie: cookieValue(named: settings.cookieName, in: headers[values: .cookie]), origin: headers[.origin],
-            host: request.head.authority)
+            cookie: cookieValue(named: settings.cookieName, in: headers[values: .cookie]),
+            origin: Credentials.pageOrigin(headers[.origin], fetchSite: fetchSite), host: request.head.authority)
     }
 
     /// Reads a request's body. The `Principal` parameter is not used. It only forces callers to authenticate first, so
