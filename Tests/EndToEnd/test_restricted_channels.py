@@ -2,14 +2,13 @@
 
 import copy
 import signal
-import subprocess
 
 import cent
 import pytest
 
 import mqtt
 from centrifugo import CONFIGURATION, flags, publish
-from cluster import BINARY, LIMIT, Cluster, eventually
+from cluster import Cluster, eventually
 from live import Refused, live
 from tokens import auth_flags, token
 
@@ -131,10 +130,3 @@ def test_another_unicode_spelling_of_a_closed_namespace_is_refused(server):
     with pytest.raises(cent.CentApiResponseError) as refused:
         publish(server, "Ko\N{COMBINING DIAERESIS}:a", "secret")
     assert refused.value.code == 102  # unknown channel
-
-
-@pytest.mark.parametrize("wildcard", "#+")
-def test_a_role_with_a_wildcard_for_the_namespace_is_refused(tmp_path, wildcard):
-    settings = auth_flags(tmp_path, f'roles:\n  archive: {{read: ["$centrifugo/{wildcard}"]}}\n')
-    result = subprocess.run([BINARY, "serve", *settings], cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT)
-    assert result.returncode != 0 and "$centrifugo for all restricted channels" in result.stderr

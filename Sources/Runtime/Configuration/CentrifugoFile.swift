@@ -38,7 +38,7 @@ struct CentrifugoFile {
             for (key, value) in mapping { add(value, at: keys + [key.string ?? "?"]) }
         } else if let sequence = node.sequence {
             for (index, value) in sequence.enumerated() { add(value, at: keys + ["\(index)"]) }
-        } else if let text = node.scalar?.string, !Self.zeros.contains(text) {
+        } else if let text = node.scalar?.string, node.null == nil, !Self.zeros.contains(text) {
             values[keys.joined(separator: ".")] = text
         }
     }

@@ -293,6 +293,11 @@ package struct NodeConfiguration: Sendable {
         func limit(_ key: String) throws(ConfigurationError) -> UInt64? {
             try section.value(key, expected: "a whole number from 1") { UInt64($0).flatMap { $0 > 0 ? $0 : nil } }
         }
+        guard !text.contains("{sub}") else {
+            throw .invalid(
+                key: SettingKey.topics, source: source, value: text,
+                expected: "a filter with + in place of {sub}, which works only in roles")
+        }
         let filter: TopicFilter
         do { filter = try TopicFilter(text) } catch {
             throw .invalid(key: SettingKey.topics, source: source, value: text, expected: "a topic filter: \(error)")

@@ -130,19 +130,29 @@ package struct SettingLayer: Sendable {
     }
 
     private func texts(of node: Yams.Node, _ path: String, isList: Bool) throws(ConfigurationError) -> [String] {
-        if let text = node.scalar?.string { return [text] }
+        if let text = try scalarText(of: node, path) { return [text] }
         guard isList, let sequence = node.sequence else {
             throw .fileInvalid(
                 path: source, reason: "\(path) must be \(isList ? "a text or a list of texts" : "one value")")
         }
         var texts: [String] = []
         for element in sequence {
-            guard let text = element.scalar?.string else {
+            guard let text = try scalarText(of: element, path) else {
                 throw .fileInvalid(path: source, reason: "\(path) must be a list of texts")
             }
             texts.append(text)
         }
         return texts
+    }
+
+    /// Returns nil for a list or a mapping. Refuses `null` and `~`, which could otherwise become a secret or an origin.
+    private func scalarText(of node: Yams.Node, _ path: String) throws(ConfigurationError) -> String? {
+        guard let text = node.scalar?.string else { return nil }
+        guard text.isEmpty || node.null == nil else {
+            throw .fileInvalid(
+                path: source, reason: "\(path) is null; give it a value, remove it, or put \(text) in quotes")
+        }
+        return text
     }
 }
 
