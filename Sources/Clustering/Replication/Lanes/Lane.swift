@@ -44,8 +44,8 @@ struct Lane {
     var isAway = false
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
-    /// Whether messages between event loops took up the whole previous frame, leaving no room for replicated records.
-    private var isFilledByPeerMessages = false
+    /// How many bytes of records go ahead of the messages between event loops, because those have filled a frame.
+    private var bytesOwedToRecords = 0
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit. ``LaneFrame/pauseCredit`` counts as credit.
     private(set) var lastCredit: MonotonicTime
@@ -238,18 +238,24 @@ struct Lane {
     ) {
         corrections.fill(&body, frame: window.nextSequence)
         while let part = ownInterest.moveNext(into: &body, of: window) { told.sent(part, in: window.nextSequence) }
-        // A frame is normally filled with peer messages first, and then with log records. But if peer messages filled
-        // the whole previous frame, start with the records. Otherwise a flood of peer messages could stop replication.
-        let recordsGoFirst = isFilledByPeerMessages
-        isFilledByPeerMessages = false
-        if !recordsGoFirst, !body.isFull {
-            peerMessages.fill(&body)
-            isFilledByPeerMessages = body.isFull
-        }
+        // A frame is normally filled with peer messages first, and then with log records. But after peer messages have
+        // filled a frame, as many bytes of records go first. Otherwise a flood of peer messages could stop replication.
+        let recordsGoFirst = bytesOwedToRecords > 0
+        if !recordsGoFirst { fillWithPeerMessages(&body) }
+        let sizeBefore = body.bytes.count
         if push.fill(&body, from: tail, encoded: &encoded, interest: &interest) {
             window.passedOver(through: push.through)
         }
-        if recordsGoFirst, control.isEmpty { peerMessages.fill(&body) }
+        guard recordsGoFirst else { return }
+        bytesOwedToRecords -= body.bytes.count - sizeBefore
+        if control.isEmpty { fillWithPeerMessages(&body) }
+    }
+
+    private mutating func fillWithPeerMessages(_ body: inout FrameBody) {
+        guard !body.isFull else { return }
+        let sizeBefore = body.bytes.count
+        peerMessages.fill(&body)
+        bytesOwedToRecords = body.isFull ? body.bytes.count - sizeBefore : 0
     }
 
     /// Numbers a new frame and adds it to the send window, where it stays until the peer has received it.

@@ -10,8 +10,9 @@ package struct BusSettings: Sendable {
     /// The interval between attempts to reconnect (`NN_RECONNECT_IVL`). Default 100 ms. The interval is fixed: Roost
     /// disables nanomsg's exponential backoff, because nanomsg never resets the backoff.
     package var reconnectInterval = Duration.milliseconds(100)
-    /// Maximum size of the queue for one peer in bytes, before encryption. Further frames are dropped. Default 4 MiB.
-    package var queueLimit = 4 * 1024 * 1024
+    /// Maximum size of the queue for one peer in bytes, before encryption. Further frames are dropped. Default 7 MiB,
+    /// which holds a full replication window (4 MiB), the frame that exceeds it (2 MiB), and their headers.
+    package var queueLimit = 7 * 1024 * 1024
     /// Maximum number of peers. Default 1,024.
     package var peerLimit = 1024
     /// Maximum number of incoming connections that have not authenticated. Default 256.
