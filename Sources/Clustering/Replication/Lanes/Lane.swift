@@ -45,7 +45,7 @@ struct Lane {
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
     /// How many bytes of records go ahead of the messages between event loops, because those have filled a frame.
-    private var bytesOwedToRecords = 0
+    private(set) var bytesOwedToRecords = 0
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit. ``LaneFrame/pauseCredit`` counts as credit.
     private(set) var lastCredit: MonotonicTime
