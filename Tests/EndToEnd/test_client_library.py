@@ -284,6 +284,24 @@ def test_a_subscription_without_since_skips_the_history_that_another_one_reads(
     assert program.of("gap") == []
 
 
+@pytest.mark.parametrize("suffix", ["", "/#"])
+def test_overlapping_subscriptions_report_no_gap_for_earlier_messages_of_another_node(three, script, suffix):
+    program = script(three.nodes, f"const suffix = '{suffix}';" + """
+        const [writer, reader] = [0, 1].map((index) => client({ nodes: [nodes[index]], discover: false }));
+        await writer.createTopic(topic, { durability: "memory" });
+        for (const n of [1, 2, 3]) await writer.publish(topic, n); // the reader's node does not get these
+        await until(async () => (await code(reader.getTopic(topic))) === "settled");
+        const got = [[], []];
+        const into = (list) => ({ onEvent: (event) => list.push(event.data), onGap: (gap) => say("gap", gap) });
+        await reader.subscribe(topic, into(got[0]));
+        await reader.subscribe(topic + suffix, into(got[1]));
+        await writer.publish(topic, 4);
+        await until(() => got.every((each) => each.includes(4)));
+        say("got", got);
+    """)
+    assert program.of("got") == [[[4], [4]]] and program.of("gap") == []
+
+
 def test_the_cursor_in_a_listener_includes_the_current_event(node, script):
     program = script([node], """
         await roost.createTopic(topic);
