@@ -14,6 +14,7 @@ ADMIN = token("root", ["admin"])
     [
         ('roles: {archive: {read: ["$centrifugo/#"]}}', "for all restricted channels"),
         ('roles: {archive: {read: ["$centrifugo/+"]}}', "for all restricted channels"),
+        ('roles: {archive: {read: ["$centrifugo/chat/#"]}}', "for all restricted channels"),
         ('topics: {"inbox/{sub}": {permission: owner}}', "works only in roles"),
         ("pusher: {1: {key: k, secret: null}}", "secret is null"),
         ("pusher: {1: {key: k, secret: ~}}", "secret is null"),

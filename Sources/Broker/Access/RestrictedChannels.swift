@@ -26,6 +26,13 @@ package struct RestrictedChannels: Equatable, Sendable {
         self.userLimitedNamespaces = userLimitedNamespaces.flatMap(TopicName.escapedSpellings)
     }
 
+    /// Whether a filter of a role is meant for restricted channels, but has a wildcard or too many levels.
+    package static func isMalformed(roleFilter text: String) -> Bool {
+        let levels = text.topicLevels
+        guard levels.count > 1, levels[0] == roleFilter else { return false }
+        return levels.count > 2 || levels[1] == "#" || levels[1] == "+"
+    }
+
     func contains(_ name: TopicName) -> Bool {
         guard !name.isSystem else { return false }
         var text = name.composed.text

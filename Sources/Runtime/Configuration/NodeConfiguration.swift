@@ -252,7 +252,7 @@ package struct NodeConfiguration: Sendable {
             var filters: [TopicFilter] = []
             var personal: [PersonalFilter] = []
             for text in texts {
-                if text == "$centrifugo/#" || text == "$centrifugo/+" {
+                if RestrictedChannels.isMalformed(roleFilter: text) {
                     throw .invalid(
                         key: "roles.\(role).\(name)", source: source, value: text,
                         expected: "$centrifugo for all restricted channels, or $centrifugo/NAMESPACE")
