@@ -44,7 +44,7 @@ struct CentrifugoIdentity {
             }
             guard isOriginAllowed else {
                 throw CentrifugoError(
-                    .protocolViolation, "\"connect\" needs a token, or a site in the settings \"origins\" and \"hosts\""
+                    .protocolViolation, "\"connect\" needs a token, or a site in the setting \"origins\" or \"hosts\""
                 )
             }
             try adopt(nil, at: now)
