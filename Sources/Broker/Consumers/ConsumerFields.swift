@@ -47,8 +47,9 @@ extension ByteReader {
         return value
     }
 
-    mutating func topicFilter() throws(FormatError) -> TopicFilter {
+    mutating func topicFilter(reusing known: KnownFilters = KnownFilters()) throws(FormatError) -> TopicFilter {
         let text = try string()
+        if let filter = known[text] { return filter }
         do { return try TopicFilter(text) } catch { throw .invalid("topic filter") }
     }
 
@@ -56,9 +57,9 @@ extension ByteReader {
         try flag() ? ConsumerRights(encoded: Array(lengthPrefixed())) : nil
     }
 
-    mutating func consumerKey() throws(FormatError) -> ConsumerKey {
+    mutating func consumerKey(reusing known: KnownFilters = KnownFilters()) throws(FormatError) -> ConsumerKey {
         try flag()
-            ? .group(topicFilter(), name: Array(lengthPrefixed()))
+            ? .group(topicFilter(reusing: known), name: Array(lengthPrefixed()))
             : .exclusive(user: Array(lengthPrefixed()), name: Array(lengthPrefixed()))
     }
 }

@@ -231,7 +231,7 @@ package struct ConsumerDirectory {
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
-            (resumed?.snapshot.progress.count ?? 0) + (request.will?.draft.size ?? 0)
+            (resumed?.snapshot.size ?? 0) + (request.will?.draft.size ?? 0)
             + (request.rights?.encoded.count ?? 0)
         let debt = openBudget.debt(of: request.account, at: now)
         if size > WriteBudget.freeBytes, debt > .zero { return false }

@@ -33,6 +33,11 @@ package enum ConsumerKey: Hashable, Sendable {
 
     var isWildcardGroup: Bool { if case .group(let filter, _) = self { filter.exact == nil } else { false } }
 
+    /// The size of the key's names, in bytes.
+    fileprivate var textSize: Int {
+        if case .group(let filter, let name) = self { filter.text.utf8.count + name.count } else { memorySize }
+    }
+
     /// The approximate memory that the key's names use, in bytes.
     var memorySize: Int {
         switch self {
@@ -86,7 +91,7 @@ package struct ConsumerRecord: Sendable {
     var rights: ConsumerRights?
 
     /// Roughly how many bytes are written when the record is saved. See also ``memorySize``.
-    var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) + (rights?.encoded.count ?? 0) }
+    var size: Int { snapshot.size + (will?.draft.size ?? 0) + (rights?.encoded.count ?? 0) }
 
     /// The approximate memory that the record's contents use, in bytes. This leaves out the key, and the fixed cost
     /// that every record has.
@@ -116,6 +121,9 @@ package struct ConsumerSnapshot: Sendable {
 
     /// The approximate memory use of a group's key in addition to its text, in bytes.
     private static let groupOverhead = 128
+
+    /// Roughly how many bytes are written when the snapshot is saved.
+    var size: Int { groups.reduce(progress.count) { $0 + $1.textSize } }
 
     fileprivate var memorySize: Int { groups.reduce(progress.count) { $0 + Self.groupOverhead + $1.memorySize } }
 }
@@ -183,12 +191,14 @@ extension ConsumerRecord {
     }
 
     /// Decodes the value of a row; nil if it contains no record that this build can read.
-    init?(row: [UInt8]) {
+    ///
+    /// - Parameter previous: returns a consumer's previous record, whose filters need not be parsed again.
+    init?(row: [UInt8], after previous: (ConsumerKey) -> ConsumerRecord?) {
         do {
             guard let text = try JSONView(parsing: row)["record"]?.string, let bytes = base64URLDecode(text.utf8)
             else { return nil }
             var reader = ByteReader(bytes)
-            try self.init(from: &reader)
+            try self.init(from: &reader, after: previous)
             if !reader.isAtEnd { rights = try reader.consumerRights() }
         } catch {
             return nil
@@ -211,7 +221,9 @@ extension ConsumerRecord {
         writer.lengthPrefixed(snapshot.progress)
     }
 
-    init(from reader: inout ByteReader) throws(FormatError) {
+    init(
+        from reader: inout ByteReader, after previous: (ConsumerKey) -> ConsumerRecord? = { _ in nil }
+    ) throws(FormatError) {
         let format = try reader.u8()
         guard format == Self.formatVersion else { throw .unknownVersion(found: format, known: Self.formatVersion) }
         key = try reader.consumerKey()
@@ -222,7 +234,8 @@ extension ConsumerRecord {
         since = WallTime(milliseconds: Int64(bitPattern: try reader.u64()))
         expiry = try reader.duration()
         will = try reader.flag() ? StoredWill(from: &reader) : nil
-        for _ in try reader.listIndices() { snapshot.groups.append(try reader.consumerKey()) }
+        let known = KnownFilters(of: previous(key)?.snapshot.groups ?? [])
+        for _ in try reader.listIndices() { snapshot.groups.append(try reader.consumerKey(reusing: known)) }
         snapshot.progress = Array(try reader.lengthPrefixed())
     }
 }

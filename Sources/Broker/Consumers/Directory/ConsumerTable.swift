@@ -146,7 +146,8 @@ struct ConsumerTable {
         if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
             _ = write(own, to: row)
         } else {
-            set(row, to: ConsumerRecord(row: value))
+            let record = ConsumerRecord(row: value) { self[$0] }
+            set(row, to: record)
         }
     }
 
