@@ -45,9 +45,9 @@ package protocol ReplicaLedger: AnyObject {
     /// and created again counts as a different topic.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
-    /// Finds the memory topics that match any of the filters. For each topic, returns the last offset that this node
-    /// has assigned.
-    func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark]
+    /// Returns the last offset that this node has assigned in each of these topics. Leaves out the topics that are not
+    /// memory topics, or have no message from this node.
+    func highWatermarks(of names: [TopicName]) -> [HighWatermark]
 }
 
 extension ReplicaLedger {

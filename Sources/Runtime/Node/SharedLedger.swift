@@ -507,19 +507,9 @@ package final class PeerLedger: ReplicaLedger, Sendable {
         shared.read { $0.highWatermark(of: memoryPartition.topic, memoryPartition.partition) }
     }
 
-    package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
-        // Matching can be slow, so use a copy of the registry instead of holding the lock.
-        let (registry, tree) = (registry, FilterTree(filters))
-        // If no filter has a wildcard, look up the names instead of scanning all topics. This case is common: it occurs
-        // when a client subscribes to a topic that does not exist yet.
-        let names = filters.compactMap(\.exact)
-        // Do not use `liveTopics`: it sorts all topics, which can block the control plane for seconds.
-        let candidates: [TopicDefinition] =
-            names.count == filters.count
-            ? names.compactMap { registry.topic($0) } : registry.entries.compactMap(\.live)
-        let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }
-        return stride(from: 0, to: topics.count, by: Self.topicsPerLock).flatMap { start in
-            highWatermarks(of: topics[start...].prefix(Self.topicsPerLock))
+    package func highWatermarks(of names: [TopicName]) -> [HighWatermark] {
+        stride(from: 0, to: names.count, by: Self.topicsPerLock).flatMap { start in
+            highWatermarks(ofPart: names[start...].prefix(Self.topicsPerLock))
         }
     }
 
@@ -527,9 +517,10 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     /// blocks all publishers.
     private static let topicsPerLock = 1_024
 
-    private func highWatermarks(of topics: ArraySlice<TopicDefinition>) -> [HighWatermark] {
+    private func highWatermarks(ofPart names: ArraySlice<TopicName>) -> [HighWatermark] {
         shared.read { sequencer in
-            topics.compactMap { topic in
+            names.compactMap { name -> HighWatermark? in
+                guard let topic = sequencer.registry.topic(name), topic.durability == .memory else { return nil }
                 let partition = Partition(origin: sequencer.origin, generation: topic.generation)
                 let offset = sequencer.heads(of: topic.name)[partition]
                 return offset > 0 ? HighWatermark(topic: topic.name, partition: partition, offset: offset) : nil

@@ -38,12 +38,11 @@ final class BenchLedger: ReplicaLedger {
         return sequencer.highWatermark(of: place.topic, place.partition)
     }
 
-    func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
-        let filters = FilterTree(filters)
-        return registry.liveTopics.compactMap { topic in
+    func highWatermarks(of names: [TopicName]) -> [HighWatermark] {
+        names.compactMap { registry.topic($0) }.compactMap { topic in
             let partition = Partition(origin: origin, generation: topic.generation)
             let offset = sequencer.heads(of: topic.name)[partition]
-            guard topic.durability == .memory, offset > 0, filters.hasMatch(for: topic.name) else { return nil }
+            guard topic.durability == .memory, offset > 0 else { return nil }
             return HighWatermark(topic: topic.name, partition: partition, offset: offset)
         }
     }

@@ -52,12 +52,9 @@ final class VirtualLedger: ReplicaLedger {
         sequencer.highWatermark(of: place.topic, place.partition)
     }
 
-    func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
-        let filters = FilterTree(filters)
-        return sequencer.registry.entries.map(\.name).sorted().compactMap { name in
-            guard let topic = sequencer.registry.topic(name), topic.durability == .memory,
-                filters.hasMatch(for: name)
-            else { return nil }
+    func highWatermarks(of names: [TopicName]) -> [HighWatermark] {
+        names.compactMap { name in
+            guard let topic = sequencer.registry.topic(name), topic.durability == .memory else { return nil }
             let partition = Partition(origin: sequencer.origin, generation: topic.generation)
             let offset = sequencer.heads(of: name)[partition]
             return offset > 0 ? HighWatermark(topic: name, partition: partition, offset: offset) : nil

@@ -161,8 +161,7 @@ struct Lane {
     ) {
         guard acceptsItems(settings) else { return dropInterest() }
         while let names = interestUpdates.advance(&interest, topics: topics, settings: settings, at: now) {
-            let filters = names.map { TopicFilter($0) }
-            let marks: [HighWatermark] = filters.isEmpty ? [] : ledger.highWatermarks(matching: filters)
+            let marks: [HighWatermark] = ledger.highWatermarks(of: names)
             let answer: [LaneItem] = LaneItem.interestConfirmed(version: interest.version, highWatermarks: marks)
             append(answer)
         }

@@ -160,16 +160,16 @@ package struct RecordPush {
     package mutating func drainHighWatermarks(
         _ interest: inout PeerInterest, topics: PublishedTopics, ledger: any ReplicaLedger
     ) -> [HighWatermark] {
+        var scanned: [HighWatermark] = []
         if case .tail = source {
-            let names: [TopicFilter] = scanNext(of: topics).filter { interest.wants($0) }.map { TopicFilter($0) }
-            if !names.isEmpty {
-                for mark in ledger.highWatermarks(matching: names) { highWatermarks[mark.topic] = mark }
-            }
+            let names: [TopicName] = scanNext(of: topics).filter { interest.wants($0) }
+            scanned = ledger.highWatermarks(of: names)
         }
-        guard !highWatermarks.isEmpty else { return [] }
+        guard !highWatermarks.isEmpty else { return scanned }
+        for mark in scanned { highWatermarks[mark.topic] = nil }
         let marks = highWatermarks.values.sorted(by: { $0.topic < $1.topic }).filter { interest.wants($0.topic) }
         highWatermarks.removeAll()
-        return marks
+        return marks + scanned
     }
 
     private static let topicsPerScanStep = 2_048
