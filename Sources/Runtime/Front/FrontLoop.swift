@@ -76,6 +76,7 @@ package final class FrontLoop {
     /// Whether the shard has received input since ``deferringEffects(_:)`` began.
     private var hasDeferredInput = false
     private var turn = DeliveryTurn()
+    private var taskBudget = TaskBudget()
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
@@ -398,8 +399,21 @@ package final class FrontLoop {
         if afterPause {
             pause.then { self.continueDelivery() }
         } else {
-            eventLoop.assumeIsolated().execute { self.continueDelivery() }
+            eventLoop.assumeIsolated().execute {
+                guard !self.taskBudget.isUsedUp else { return self.pause.then { self.continueDelivery() } }
+                self.runTask { $0.continueDelivery() }
+            }
         }
+    }
+
+    /// Runs a task, and charges its time to the ``TaskBudget``. If that is used up, deliveries and the inputs that can
+    /// wait (``pauseResults()``) stop until the loop has polled its sockets.
+    func runTask(_ task: (FrontLoop) -> Void) {
+        let start = nanoseconds(of: .coarse)
+        task(self)
+        guard !isStopping, taskBudget.charge(nanoseconds: nanoseconds(of: .coarse) - start) else { return }
+        pause.then { self.taskBudget = TaskBudget() }
+        pauseResults()
     }
 
     /// Makes the results and messages from other threads wait in ``WaitingInputs`` until the next delivery. It is safe

@@ -77,9 +77,7 @@ package final class FrontPort: MailboxReader {
 
     /// Schedules `body` on the loop. Does nothing if the loop has stopped.
     func run(_ body: @escaping @Sendable (FrontLoop) -> Void) {
-        _ = enqueue { [loop] in
-            if let loop = loop.value { body(loop) }
-        }
+        _ = enqueue { [loop] in loop.value?.runTask(body) }
     }
 
     /// Schedules `body` on the loop. Records that reach the node after this call are not delivered until `body` has
