@@ -120,6 +120,21 @@ struct DeliveryLagTests {
         #expect(received(client) == Array(0..<400))
     }
 
+    @Test("serves subscribers with a small filter from the log if payloads are slow to parse", arguments: [2, 1_000])
+    func slowParsing(members: Int) {
+        let command = Command.follow("t", conditions: [.field("0", equals: [48])])
+        let clients = subscribe(command, count: 2) { bench.open($0, Principal(user: "user\($0)", roles: ["user"])) }
+        let fields: [String] = (0..<members).map { "\"\($0)\":0" }
+        let payload: String = "{" + fields.joined(separator: ",") + "}"
+        for _ in 0..<100 { bench.publish("t", payload) }
+        deliverBacklog()
+        let expected: UInt64 = members == 2 ? 0 : 2
+        #expect(bench.shard.counters[.postponements] == expected)
+        bench.wait(.milliseconds(100))
+        bench.runUntilIdle()
+        for client in clients { #expect(bench.lines(client).count(where: { $0.hasSuffix(payload) }) == 100) }
+    }
+
     @Test("judges a subscriber by a row's headers only if it may read the row", arguments: ["eve", "bob"], ["a", "b"])
     func privateRows(reader: String, guess: String) {
         bench.create("rows", kind: .table)

@@ -294,7 +294,7 @@ package final class CatchUp {
         let chosen = postponement.select(from: indexes, in: context.sessions) {
             feeds.steps(toCheck: item, &selected, $0, topic)
         }
-        turn.countUpdates(selected.checkingCost)
+        turn.countUpdates(selected.checkingCost + selected.parsingCost)
         guard !chosen.isEmpty else { return }
         if postponed.isEmpty { postponedUntil = sequence }
         turn.countUpdates(chosen.count)

@@ -203,8 +203,9 @@ final class Deliverer: RecordDeliverer {
             var receiver = feeds.receiver(sessionIndex, topic)
             feeds.deliverIfSelected(item, &selected, to: &receiver, &turn)
         }
-        turn.countUpdates(selected.checkingCost)
-        return checks + selected.checkingCost
+        let filterCost: Int = selected.checkingCost + selected.parsingCost
+        turn.countUpdates(filterCost)
+        return checks + filterCost
             + max(context.topics[topic].selective.count, selected.checkedSelectorCount, selected.checkedFieldCount)
     }
 

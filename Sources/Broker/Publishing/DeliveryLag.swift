@@ -11,7 +11,7 @@ import Model
 ///
 /// Work is counted in *steps*, not in time, so the load on the machine has no effect. Checking a message against a
 /// subscription is one step. Sending it to a subscriber that is served individually adds four more. Large filters
-/// and tests of long headers add steps too (``SelectedMessage/checkingCost``).
+/// and tests of long headers add steps too (``SelectedMessage/checkingCost``), and so does parsing a large payload.
 ///
 /// To measure the lag, this type marks the newest record, and counts the steps that the loop needs to reach it. If the
 /// count reaches the limit, the loop is *overloaded*. The overload ends when the loop has delivered all records that

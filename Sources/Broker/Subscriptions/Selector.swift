@@ -201,6 +201,10 @@ struct SelectorStore {
 package struct SelectedMessage {
     /// Examining this many bytes of header values takes about as long as delivering a message to one receiver.
     private static let headerBytesPerDelivery = 256
+    /// Scanning this many bytes of JSON, or indexing this many members, takes about as long as one delivery.
+    private static let parsedPerDelivery = (bytes: 512, members: 4)
+    /// Below this ``parsingCost`` (32 KiB, or 256 members), parsing is no reason to postpone a subscriber.
+    private static let slowParsingCost = 64
 
     let message: Message
     /// Caches who may read the message, if it is a report about a scheduled job. The value is computed for the first
@@ -212,6 +216,8 @@ package struct SelectedMessage {
     private(set) var checkedSelectorCount = 0
     /// The part of ``checkingCost`` that depends only on the size of the selectors.
     private var selectorCost = 0
+    /// The work of parsing the payload, in the unit of ``checkingCost``; 0 until a selector needs the payload.
+    private(set) var parsingCost = 0
     private var headers: HeaderLookup
     private var content: JSONMembers?
     private var isScanned = false
@@ -224,7 +230,8 @@ package struct SelectedMessage {
         headers = HeaderLookup(message)
     }
 
-    /// The estimated work of all calls to ``passes(_:_:)`` so far. One unit is the work of delivering one message.
+    /// The estimated work of all calls to ``passes(_:_:)`` so far, without ``parsingCost``. One unit is the work of
+    /// delivering one message.
     var checkingCost: Int { selectorCost + headers.examinedBytes / Self.headerBytesPerDelivery }
 
     /// Checks the message against one subscriber's selectors, and returns how many steps of work that took.
@@ -234,7 +241,9 @@ package struct SelectedMessage {
         guard let permit else { return selectors.count + selectors.checkingCost }
         let costBefore = checkingCost
         _ = passes(selectors, permit)
-        return selectors.count + checkingCost - costBefore
+        // Charge each subscriber for slow parsing: the loop saves that work only if it postpones all of them.
+        let isSlowToParse = selectors.needsParsing && parsingCost >= Self.slowParsingCost
+        return selectors.count + checkingCost - costBefore + (isSlowToParse ? parsingCost : 0)
     }
 
     /// Whether the message matches at least one of the selectors. If `selectors` is nil, every message matches.
@@ -269,6 +278,8 @@ package struct SelectedMessage {
             content = (try? JSONView(parsing: message.payload, depthLimit: JSONView.maximumDepthLimit)).map(
                 JSONMembers.init)
             isScanned = true
+            let (bytes, members) = Self.parsedPerDelivery
+            parsingCost = message.payload.count / bytes + (content?.count ?? 0) / members
         }
         checkedFieldCount += 1
         return content?.contains(field.key, equalTo: field.value) == true
