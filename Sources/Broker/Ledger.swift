@@ -80,6 +80,10 @@ package protocol Ledger: AnyObject {
     /// changes, because many requests on that loop must wait until the changes are applied.
     var hasTopicChangeBacklog: Bool { get }
 
+    /// Whether clients publish faster than the node can store, replicate and deliver their messages. Heavy publishers
+    /// must then wait (``PublishShares``).
+    var hasWriteBacklog: Bool { get }
+
     /// Whether the node is so far above its memory limit that it refuses new messages.
     var isOutOfMemory: Bool { get }
 
@@ -174,6 +178,9 @@ extension Ledger {
 
     /// By default, a ledger never reports a backlog of topic changes.
     package var hasTopicChangeBacklog: Bool { false }
+
+    /// By default, publishers never wait.
+    package var hasWriteBacklog: Bool { false }
 
     /// By default, a node has no memory limit.
     package var isOutOfMemory: Bool { false }

@@ -100,6 +100,9 @@ package struct ControlPlane {
     /// This method changes nothing. It is `mutating` to keep the compiler from copying the control plane.
     package mutating func hasLanes() -> Bool { replication.hasLanes }
 
+    /// See ``Replication/needsBackpressure``. It is `mutating` for the same reason as ``hasLanes()``.
+    package mutating func needsBackpressure() -> Bool { replication.needsBackpressure }
+
     /// See ``Replication/renewLease(from:at:)``.
     package mutating func renewLease(from start: MonotonicTime, at now: MonotonicTime) -> MonotonicTime {
         replication.renewLease(from: start, at: now)

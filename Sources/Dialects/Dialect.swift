@@ -127,6 +127,10 @@ package protocol Dialect: AnyObject {
     /// Called when the timer set by ``DialectStep/wake(after:)`` fires. Returns the steps to take.
     func stepsWhenDue() -> [DialectStep]
 
+    /// Called each time the node postpones one of the client's publishes. The client's pings and pongs wait behind it,
+    /// so the client must not time out.
+    func publishWasPostponed()
+
     /// Does one piece of the work that ``DialectStep/yield`` announced, and returns the steps to take. If work remains,
     /// the last step is another `yield`.
     func stepsAfterYield() -> [DialectStep]
@@ -186,6 +190,8 @@ extension Dialect {
     }
 
     package func stepsWhenDue() -> [DialectStep] { [] }
+
+    package func publishWasPostponed() {}
 
     package func stepsAfterYield() -> [DialectStep] { [] }
 

@@ -29,6 +29,11 @@ def loop_threads(node):
     return named_threads(node, "NIO-ELT-")
 
 
+def control_thread(node):
+    """The control plane runs on the node's oldest event loop."""
+    return loop_threads(node)[0]
+
+
 @contextlib.contextmanager
 def frozen(task, is_loop=True):
     """Stops one thread, at a moment when it waits for events and therefore holds no lock.

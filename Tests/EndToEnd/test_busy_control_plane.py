@@ -9,15 +9,10 @@ from bystanders import memory
 from cluster import LIMIT, Cluster, eventually, living
 from live import Refused, live
 from mqtt import Client
-from node_threads import frozen, loop_threads
+from node_threads import control_thread, frozen
 from wire import Wire
 
 MEGABYTE = "x" * 1_000_000
-
-
-def control_thread(node):
-    """The control plane runs on the node's oldest event loop."""
-    return loop_threads(node)[0]
 
 
 def test_a_node_stays_alive_while_its_control_plane_is_busy():

@@ -24,10 +24,10 @@ LARGE = "x" * 1_000_000
 
 
 @pytest.fixture
-def node(tmp_path):
+def node(tmp_path, request):
     """A new node for each test, because reused memory would hide growth. All clients share one event loop."""
     configuration = 'loops: 1\nroles:\n  worker: {read: ["$schedules"], consume: ["$schedules"]}\n'
-    configuration += "pusher:\n  2: {key: shop, secret: secret}\n"
+    configuration += "pusher:\n  2: {key: shop, secret: secret}\n" + getattr(request, "param", "")
     with Cluster(1, *auth_flags(tmp_path, configuration), token=ROOT) as cluster:
         yield cluster[0]
 
@@ -409,6 +409,8 @@ def test_a_congested_pusher_client_keeps_a_subscription_that_it_has_renewed(node
         assert owner.ask("get-topic", topicName=topic)["subscribers"] == 1
 
 
+# With the default limit, the client could switch to the log before any message has to wait in its queue.
+@pytest.mark.parametrize("node", ["limits: {outbound-bytes: 4194304}"], indirect=True, ids=["large queue"])
 def test_a_congested_client_gets_its_replies_before_it_is_moved(node, connect_client):
     publisher = connect_client(node, ANN)
     publisher.create("news")

@@ -11,6 +11,11 @@ final class QueueGroupHandler {
     /// the loop receives their records back from that topic. This dictionary makes them count towards the limits in the
     /// meantime.
     private var written: [GroupKey: (user: String, sequence: UInt64)] = [:]
+    /// While the node has a write backlog, dead letters wait until this time.
+    private var nextDeadLettersAt = MonotonicTime.zero
+
+    /// The pause between two rounds of dead letters, while the node has a write backlog.
+    private static let deadLetterPause: Duration = .milliseconds(250)
 
     init(context: ShardContext, authorizer: Authorizer, groupMembers: GroupMemberHandler, deadLetters: DeadLetterWriter)
     {
@@ -134,7 +139,11 @@ final class QueueGroupHandler {
     }
 
     private func writeDeadLetters(_ turn: inout Turn) {
+        if turn.now.monotonic < nextDeadLettersAt, context.ledger.hasWriteBacklog {
+            return groups.continueDeadLetters(&turn)
+        }
         let letters = groups.drainDeadLetters()
+        if !letters.isEmpty { nextDeadLettersAt = turn.now.monotonic + Self.deadLetterPause }
         var failedCount = 0
         for (key, work) in letters where groups.contains(key) {
             switch groups.isWaitingToRetry(key) ? .refused : deadLetters.write(work, of: key, &turn) {

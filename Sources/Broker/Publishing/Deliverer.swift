@@ -157,7 +157,10 @@ final class Deliverer: RecordDeliverer {
         if context.topics[topic].isNumbered { item = numbering.numbered(item, message, topic, &turn) }
         if monitoring.isTracing { monitoring.trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
-        if message.row?.readers != nil { feeds.restrict(topic, &turn) }
+        if message.row != nil {
+            if message.row?.readers != nil { feeds.restrict(topic, &turn) }
+            context.topics[topic].noteOverhead(ofRow: message)
+        }
         if message.row != nil, message.topic == .retained, !item.isSilent {
             retained.retainedChanged(message, at: item.sequence)
         }

@@ -12,6 +12,12 @@ final class Publisher {
     private let deliverer: Deliverer
     /// An empty batch whose memory is ready for reuse.
     private var spareBatch = PublishBatch()
+    private var shares = PublishShares()
+    /// How many bytes clients may publish before this loop checks for a write backlog again.
+    private var credit = Publisher.bytesPerCheck
+
+    /// Checking for a write backlog takes locks, so it is done only after this many bytes.
+    private static let bytesPerCheck = 256 << 10
 
     init(
         context: ShardContext, acknowledger: Acknowledger, monitoring: MonitoringHandler, retained: RetainedHandler,
@@ -37,6 +43,38 @@ final class Publisher {
         swap(&batch, &spareBatch)
     }
 
+    /// Whether a publish must wait because the node has a write backlog. To find out, this may sequence `batch`.
+    func mustWait(
+        _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
+    ) -> Bool {
+        if credit > 0 || renewCredit(&batch, &turn) { return false }
+        let isAllowed = shares.allows(
+            publish.recordBytes, from: context.sessions[sessionIndex].principal.user,
+            on: context.sessions[sessionIndex].connection, at: turn.now.monotonic)
+        if !isAllowed { context.counters[.postponedPublishes] += 1 }
+        return !isAllowed
+    }
+
+    private func renewCredit(_ batch: inout PublishBatch, _ turn: inout Turn) -> Bool {
+        guard !context.ledger.hasWriteBacklog else { return false }
+        // One request can publish to many topics, so the batch itself can become a backlog.
+        sequence(&batch, &turn)
+        guard !context.ledger.hasWriteBacklog else { return false }
+        credit = Self.bytesPerCheck
+        return true
+    }
+
+    /// Takes a message's bytes from the credit, or from its user's share if there is no credit.
+    private func charge(_ bytes: Int, to sessionIndex: SessionIndex, at now: MonotonicTime) {
+        if credit > 0 {
+            credit -= bytes
+        } else {
+            shares.charge(
+                bytes, to: context.sessions[sessionIndex].principal.user,
+                on: context.sessions[sessionIndex].connection, at: now)
+        }
+    }
+
     /// Checks a publish and adds it to the batch.
     ///
     /// - Parameter known: the message's topic, if the caller has looked it up already.
@@ -56,6 +94,8 @@ final class Publisher {
                 connection: connection, reference: reference, topic: publish.topic, acknowledgement: level)
         }
         if let refusal { return batch.refuse(entry, refusal) }
+        let rowOverhead: UInt16? = definition?.kind == .table ? context.topics[publish.topic]?.rowOverhead : nil
+        charge(publish.recordBytes + Int(rowOverhead ?? 0), to: sessionIndex, at: turn.now.monotonic)
         // Table rows, retained messages and schedule reports need more checks. Each fails one condition of this guard:
         // a row does not go to a stream, a retained message has headers, and a report goes to a system topic.
         guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
@@ -181,6 +221,16 @@ final class Publisher {
         context.deliverPending(&turn)
         var batch = rowDeletions.rowRead(id, result, of: name)
         sequence(&batch, &turn)
+    }
+}
+
+extension Command.Publish {
+    /// The approximate size of a record's other fields, in bytes. They can be a few times as large.
+    private static let recordOverhead = 256
+
+    /// The approximate size of the message's record, in bytes.
+    fileprivate var recordBytes: Int {
+        Self.recordOverhead + payload.count + (headers.isEmpty ? 0 : headers.memorySize)
     }
 }
 

@@ -12,6 +12,7 @@ extension Shard {
     /// If `mayStopEarly` is true, processing stops before any of these requests:
     /// - A request that depends on undelivered records (``Prerequisite``). If `mayStopEarly` is false, such a request
     ///   is refused.
+    /// - A heavy publisher's message, while the node has a write backlog. If `mayStopEarly` is false, it is refused.
     /// - The second authentication request in `requests`.
     /// - A request that could change a topic, if too many topic changes are already pending.
     ///
@@ -37,9 +38,11 @@ extension Shard {
                 count += 1
                 continue
             }
+            var mustWait = false
             if case .publish(let publish) = command {
+                mustWait = publisher.mustWait(publish, sessionIndex, &publishes, &turn)
                 // A publish needs no preparation if its topic is known and there is no delivery backlog.
-                if !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
+                if !mustWait, !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
                     count += 1
                     chargeRequest(of: connection, &turn)
                     publisher.stage(
@@ -53,7 +56,7 @@ extension Shard {
                 publisher.sequence(&publishes, &turn)
             }
             let request = requests[index].request
-            if !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
+            if mustWait || !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
                 if mayStopEarly { break }
                 publisher.sequence(&publishes, &turn)
                 for _ in 0..<request.command.replyCount { turn.refuse(.loopIsBehind, connection, request.reference) }

@@ -20,6 +20,8 @@ package struct ShardCounters: Equatable, Sendable {
         case subscriptionsRefused
         /// How often reading from a connection was paused because it exceeded its request rate.
         case holds
+        /// How often a publish had to wait because of a write backlog. Each retry counts.
+        case postponedPublishes
         /// Connections that were closed because they kept exceeding their request rate.
         case excesses
         /// Connections closed because they did not authenticate.

@@ -24,6 +24,9 @@ package struct TopicState {
     let holdsGroups: Bool
     /// Whether this topic is the table that stores the durable consumers.
     let holdsConsumers: Bool
+    /// The most memory that the readers and the key of one row have needed, in bytes. A tiny write can inherit these
+    /// readers. The value is rounded down to whole KiB, so that it reveals little about hidden rows.
+    private(set) var rowOverhead: UInt16 = 0
 
     var name: TopicName { definition.name }
 
@@ -64,6 +67,12 @@ package struct TopicState {
 
     /// Whether `cursor` is at or past every message that this loop has delivered.
     func isCovered(by cursor: Cursor) -> Bool { delivered.isCovered(by: cursor) }
+
+    /// Updates ``rowOverhead``.
+    mutating func noteOverhead(ofRow row: Message) {
+        let content: Int = row.payload.count + (row.formerPayload?.count ?? 0) + (row.metadata?.headerMemorySize ?? 0)
+        rowOverhead = max(rowOverhead, UInt16(clamping: (row.memorySize - content) / 1_024 * 1_024))
+    }
 
     /// Whether a consumer group can read this topic. Groups cannot read tables, or topics in which some messages are
     /// visible only to certain readers.

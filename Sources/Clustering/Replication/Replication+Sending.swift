@@ -11,6 +11,7 @@ extension Replication {
             }
             let wasOutdated = lanes[index].push.isOutdated
             sendFrames(index, in: &turn)
+            lanes[index].updateBacklog(in: tail, at: turn.now)
             if lanes[index].push.isOutdated, !wasOutdated {
                 turn.effects.append(.outdated(lanes[index].peer, version: lanes[index].version))
             }

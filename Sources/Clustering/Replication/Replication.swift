@@ -459,6 +459,12 @@ package struct Replication {
     /// Whether there is a lane (a replication connection) to any peer.
     package var hasLanes: Bool { !lanes.isEmpty }
 
+    /// Whether heavy publishers should wait until peers have caught up (``SendBacklog``).
+    package var needsBackpressure: Bool {
+        let states = lanes.indices.lazy.map { [lanes] in lanes[$0].backlog.state }
+        return SendBacklog.needsBackpressure(states, peersNeeded: replicated.peersNeeded)
+    }
+
     /// How far this node has synced each writer's records to disk.
     package var durableVector: VersionVector { syncedRecords.vector }
 

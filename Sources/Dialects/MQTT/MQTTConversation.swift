@@ -128,6 +128,8 @@ package final class MQTTConversation: Dialect {
         return session?.parts(of: notice, clock, encoder)
     }
 
+    package func publishWasPostponed() { keepAlive?.reset() }
+
     package func stepsWhenDue() -> [DialectStep] {
         runTurn { turn throws(MQTTFailure) in
             guard case .connected = stage else {

@@ -23,6 +23,8 @@ package struct LoopMailboxes: Sendable {
 
     /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true.
     private let limit: Int
+    /// The writer of this node's own records; nil if all records count as its own.
+    private let own: Origin?
     private var boxes: [Box]
     /// The number of wildcard subscriptions on each loop.
     private var wildcardCounts: [Int]
@@ -34,11 +36,14 @@ package struct LoopMailboxes: Sendable {
         /// How many of the records were already taken.
         var start = 0
         var bytes = 0
+        /// The part of `bytes` that has come from peers.
+        var peerBytes = 0
         var topicChanges = 0
         var areWakeupsSuspended = false
     }
 
-    package init(loops: Int, limit: Int = LoopMailboxes.defaultLimit) {
+    package init(loops: Int, limit: Int = LoopMailboxes.defaultLimit, own: Origin? = nil) {
+        self.own = own
         self.limit = limit
         boxes = Array(repeating: Box(), count: loops)
         wildcardCounts = Array(repeating: 0, count: loops)
@@ -57,19 +62,22 @@ package struct LoopMailboxes: Sendable {
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
     package var isFull: Bool { boxes.contains { $0.bytes > limit } }
 
+    /// Whether any mailbox holds more than half of its limit. Heavy publishers must then wait.
+    package var isHalfFull: Bool { boxes.contains { $0.bytes > limit / 2 } }
+
     /// Whether an event loop's mailbox holds more than a quarter of its limit.
     package func isFilling(_ loop: Int) -> Bool { boxes[loop].bytes > limit / 4 }
 
-    /// Whether an event loop is so far behind that peers must stop sending records. This node's own publishers stop
-    /// earlier, which leaves room for the peers' records.
-    package var isFullForPeers: Bool { boxes.contains { $0.bytes > limit + limit / 4 } }
+    /// Whether an event loop is so far behind that peers must stop sending records. Each side leaves room for the
+    /// other: peers may fill only half of a mailbox, but can continue for a while if local clients have filled it.
+    package var isFullForPeers: Bool { boxes.contains { $0.peerBytes > limit / 2 || $0.bytes > limit + limit / 4 } }
 
     /// Adds a batch to every mailbox. Returns the loops that must be woken: normally those whose mailbox was empty.
     ///
     /// - Parameter caller: the loop that adds the batch. It is awake, so it is never in the result.
     package mutating func append(_ batch: [Sequenced], from caller: Int? = nil) -> [Int] {
         guard !batch.isEmpty else { return [] }
-        let (cost, topicChanges) = Self.weight(of: batch)
+        let (cost, peerBytes, topicChanges) = weight(of: batch)
         var woken: [Int] = []
         let canWait = boxes.contains { $0.areWakeupsSuspended } && batch.allSatisfy { Self.canWait($0.record) }
         for loop in boxes.indices {
@@ -86,6 +94,7 @@ package struct LoopMailboxes: Sendable {
                 boxes[loop].records.append(contentsOf: batch)
             }
             boxes[loop].bytes += cost
+            boxes[loop].peerBytes += peerBytes
             boxes[loop].topicChanges += topicChanges
         }
         return woken
@@ -113,8 +122,9 @@ package struct LoopMailboxes: Sendable {
         guard total - start > count else { return (drain(loop), false) }
         let batch = Array(boxes[loop].records[start..<start + count])
         boxes[loop].start = start + count
-        let (cost, topicChanges) = Self.weight(of: batch)
+        let (cost, peerBytes, topicChanges) = weight(of: batch)
         boxes[loop].bytes -= cost
+        boxes[loop].peerBytes -= peerBytes
         boxes[loop].topicChanges -= topicChanges
         if boxes[loop].start * 2 > total {
             boxes[loop].records.removeFirst(boxes[loop].start)
@@ -123,13 +133,15 @@ package struct LoopMailboxes: Sendable {
         return (batch, true)
     }
 
-    /// The approximate memory that a batch uses, and the number of topic changes in it.
-    private static func weight(of batch: [Sequenced]) -> (bytes: Int, topicChanges: Int) {
-        var (bytes, topicChanges) = (batch.count * overhead, 0)
+    /// Returns a batch's approximate size in memory, the part that came from peers, and its number of topic changes.
+    private func weight(of batch: [Sequenced]) -> (bytes: Int, peerBytes: Int, topicChanges: Int) {
+        var (bytes, peerBytes, topicChanges) = (0, 0, 0)
         for item in batch {
-            bytes += item.record.payloadCount
+            let cost = Self.overhead + item.record.payloadCount
+            bytes += cost
+            if let own, item.record.origin != own { peerBytes += cost }
             if item.changesTopic { topicChanges += 1 }
         }
-        return (bytes, topicChanges)
+        return (bytes, peerBytes, topicChanges)
     }
 }

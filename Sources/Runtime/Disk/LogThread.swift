@@ -178,6 +178,9 @@ package final class LogThread: Sendable {
     /// Whether the write backlog is within its limit. Publishes must be refused while it is not.
     package var hasRoom: Bool { backlog.load(ordering: .relaxed) <= settings.backlogLimit }
 
+    /// Whether the write backlog is above a quarter of its limit, and large enough to have woken the thread.
+    var isFilling: Bool { backlog.load(ordering: .relaxed) > max(Self.quietByteLimit, settings.backlogLimit / 4) }
+
     /// Whether any read waits for a repair, or for records to be written.
     package var hasParkedReads: Bool { areReadsParked.load(ordering: .relaxed) }
 

@@ -21,11 +21,12 @@ package struct ClientInput<Request> {
         package static var controlPlane: Self { Self(rawValue: 4) }
         /// The client does not read its replies.
         package static var unreadReplies: Self { Self(rawValue: 8) }
-        /// A short pause in processing the client's input. The node keeps reading from the socket. There are two
+        /// A short pause in processing the client's input. The node keeps reading from the socket. There are three
         /// causes:
         ///
         /// - The client has sent many messages that give the broker no work, such as pings (``NoOpMessages``).
         /// - The client's next request may change a topic, and some event loop has a long backlog of topic changes.
+        /// - The client publishes a lot, and the node has a write backlog.
         package static var rest: Self { Self(rawValue: 16) }
     }
 

@@ -331,16 +331,20 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
                 self.arrival = arrival
                 input.requeue(remaining.map(Postponed.request))
+                if case .publish? = remaining.first?.request.command { publishWasPostponed() }
                 // If none of the requests could run, pause before trying again. Skip the pause if this loop still has
                 // records to deliver. The requests may be waiting for those records, and each retry delivers more of
                 // them.
-                if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.topicChangeRetry) }
+                if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.retryDelay) }
             }
         } else {
             loop.submit(requests, arrival: arrival)
         }
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
+
+    /// Keeps the client from timing out while its input waits behind a publish.
+    func publishWasPostponed() { dialect.publishWasPostponed() }
 
     /// Drops the requests to open a durable consumer, for a client whose socket has closed. The client may have
     /// reconnected already, and such a request would take the consumer away from the new connection.

@@ -282,10 +282,11 @@ package final class FrontLoop {
     var isBehind: Bool { shard.isBehind }
 
     /// The delay before retrying a request that was postponed because an event loop is still applying earlier changes
-    /// to topics.
-    static let topicChangeRetry = TimeAmount.milliseconds(2)
+    /// to topics, or because the node has a write backlog.
+    static let retryDelay = TimeAmount.milliseconds(2)
 
-    /// Submits requests in order, and stops at the first one that must wait. A request waits in four cases:
+    /// Submits requests in order, and stops at the first one that must wait. A request waits in five cases:
+    /// - The request comes from a heavy publisher, and the node has a write backlog.
     /// - This event loop must first deliver earlier records.
     /// - The request may change a topic, and some loop has a long backlog of topic changes.
     /// - The request has a token to verify, and an earlier one of `requests` had a token too.

@@ -262,6 +262,11 @@ final class WebSocketConnection: DuplexConnection {
         write(WireBytes(frame))
     }
 
+    override func publishWasPostponed() {
+        unansweredPings = 0
+        super.publishWasPostponed()
+    }
+
     override var answersPings: Bool { true }
 
     /// Sends an extra ping that carries `number`, outside the regular ping schedule. `timeouts.pong` does not apply to

@@ -63,6 +63,10 @@ extension FrontFigures {
                 help: "How often a client exceeded its rate: the node stopped reading from it, or replied with 429.",
                 shard[.holds] + counters[.throttled]),
             Metric(
+                "roost_postponed_publishes_total", .counter,
+                help: "How often a heavy publisher had to wait because the node had a backlog. Each retry counts.",
+                shard[.postponedPublishes]),
+            Metric(
                 "roost_subscriptions_refused_total", .counter,
                 help: "Subscriptions refused because the connection had reached its limit.",
                 shard[.subscriptionsRefused]),

@@ -78,6 +78,10 @@ package final class ControlDriver: Sendable {
         var hasQuietSync = false
         /// The approximate size, in bytes, of the records in the inbox.
         var recordBytes = 0
+        /// The size of the records that have left the inbox since `hasSendBacklog` was updated.
+        var drainedRecordBytes = 0
+        /// A copy of ``Replication/needsBackpressure``.
+        var hasSendBacklog = false
         /// The size of the other inputs.
         var backlog: ControlBacklog
         /// When the loop last began to process the inbox.
@@ -85,6 +89,8 @@ package final class ControlDriver: Sendable {
 
         /// When more than this many bytes of records are queued (1 MiB), the control loop is woken.
         static let quietByteLimit = 1 << 20
+        /// When more than this many bytes of records are queued or being processed (2 MiB), heavy publishers wait.
+        static let backpressureBytes = 2 * quietByteLimit
         /// A sync wakes the control loop if this many records are queued. The wakeup then costs little per record,
         /// while a large batch would delay the acks on a node with one core.
         static let quietSyncRecords = 64
@@ -122,6 +128,7 @@ package final class ControlDriver: Sendable {
         mutating func drain() -> [ControlPlane.Input] {
             append([])
             backlog.startProcessing()
+            drainedRecordBytes += recordBytes
             (hasQuietSync, recordBytes) = (false, 0)
             return exchange(&inputs, with: [])
         }
@@ -129,7 +136,7 @@ package final class ControlDriver: Sendable {
         /// Removes and returns the records, but only if no other input is queued before them.
         mutating func drainRecords() -> [Sequenced] {
             guard inputs.isEmpty else { return [] }
-            recordBytes = 0
+            drainedRecordBytes += exchange(&recordBytes, with: 0)
             return exchange(&records, with: [])
         }
 
@@ -199,6 +206,11 @@ package final class ControlDriver: Sendable {
     /// Whether the loop keeps up with new records. Writes must be refused while it does not.
     var hasRoom: Bool { inbox.withLock { $0.recordBytes } <= recordByteLimit }
 
+    /// Whether records pile up in the inbox, or on their way to the peers.
+    var hasRecordBacklog: Bool {
+        inbox.withLock { $0.hasSendBacklog || $0.recordBytes + $0.drainedRecordBytes > Inbox.backpressureBytes }
+    }
+
     /// Whether the control plane is stalled, or the registry has not caught up since a stall.
     var isFenced: Bool {
         let time = fenceTime.load(ordering: .acquiring)
@@ -266,7 +278,7 @@ package final class ControlDriver: Sendable {
         let deadline = core.plane.nextDeadline(after: now)
         perform(core)
         schedule(deadline, after: now, core)
-        updateHasLanes(core)
+        shareLaneState(core)
         if hasOtherInput { wake() }
         return true
     }
@@ -415,17 +427,20 @@ package final class ControlDriver: Sendable {
         let end = clock().monotonic
         fenceTime.store(core.plane.renewLease(from: now, at: end).nanoseconds, ordering: .releasing)
         schedule(deadline, after: now, core)
-        updateHasLanes(core)
+        shareLaneState(core)
     }
 
-    /// Updates the inbox's `hasLanes` flag, which says whether this node has a replication connection to any peer.
-    /// While the flag is set, new records in the inbox wake this driver at once.
+    /// Copies the state of the lanes (the replication connections) to the inbox, where other threads can read it.
     ///
-    /// If the flag is now set and the inbox already holds inputs, this method wakes the driver.
-    private func updateHasLanes(_ core: Core) {
+    /// While there are lanes, new records in the inbox wake this driver at once. If the inbox already holds inputs,
+    /// this method wakes the driver.
+    private func shareLaneState(_ core: Core) {
         let hasLanes = core.plane.hasLanes()
+        let hasSendBacklog = core.plane.needsBackpressure()
         let isLate = inbox.withLock { inbox in
             inbox.hasLanes = hasLanes
+            inbox.hasSendBacklog = hasSendBacklog
+            inbox.drainedRecordBytes = 0
             return inbox.requestWake(if: hasLanes && !inbox.isEmpty)
         }
         if isLate { wake() }

@@ -41,6 +41,11 @@ final class LogAndControlQueues: RecordQueues {
         return nil
     }
 
+    var hasBacklog: Bool {
+        guard let readers else { return false }
+        return readers.log.isFilling || readers.control.hasRecordBacklog
+    }
+
     var isFenced: Bool { readers?.control.isFenced ?? false }
 
     func enqueue(_ batch: [Sequenced]) {

@@ -8,6 +8,8 @@ import Synchronization
 package protocol RecordQueues: Sendable {
     /// Why writes must be refused because a queue is full; nil if all queues have room.
     var unavailableReason: String? { get }
+    /// Whether a queue is filling up, or the peers lag behind.
+    var hasBacklog: Bool { get }
     /// Whether the node may have missed confirmed changes to topics, because its control plane has stalled.
     var isFenced: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
@@ -22,6 +24,9 @@ package protocol RecordQueues: Sendable {
 extension RecordQueues {
     /// Queues without a control plane are never fenced.
     package var isFenced: Bool { false }
+
+    /// By default, queues do not slow down publishers.
+    package var hasBacklog: Bool { false }
 }
 
 /// An event loop that reads new records from its mailbox. ``FrontPort`` implements this protocol.
@@ -94,7 +99,8 @@ package final class SharedLedger: Sendable {
             table.value.values.contains { $0.readers != nil }
         }
         restrictedAtStart = Set(restricted.keys)
-        state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops, limit: mailboxLimit)))
+        let mailboxes = LoopMailboxes(loops: loops, limit: mailboxLimit, own: sequencer.origin)
+        state = Mutex(State(sequencer: sequencer, mailboxes: mailboxes))
         self.clock = clock
         self.queues = queues
         mailboxReaders = Mutex([:])
@@ -171,6 +177,12 @@ package final class SharedLedger: Sendable {
                     ? "too many messages wait to be delivered on this node: try again soon" : nil)
         }
         return reason ?? queues.unavailableReason
+    }
+
+    /// See ``Ledger/hasWriteBacklog``. It is false while the node refuses writes, so that refusals are not delayed.
+    var hasWriteBacklog: Bool {
+        guard queues.hasBacklog || state.withLock({ $0.mailboxes.isHalfFull }) else { return false }
+        return unavailableReason == nil && !queues.isFenced
     }
 
     /// See ``Ledger/fenceReason``.
@@ -411,6 +423,8 @@ package final class LoopLedger: Ledger, Sendable {
     package var lastSequence: UInt64 { shared.read { $0.sequence } }
 
     package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }
+
+    package var hasWriteBacklog: Bool { shared.hasWriteBacklog }
 
     package var isOutOfMemory: Bool { shared.read { $0.memoryPressure == .critical } }
 

@@ -126,6 +126,21 @@ struct LaneEnd {
         act { [ledger] _, _ in body(&ledger.sequencer, WallTime(milliseconds: 1_000), &ledger.batch) }
     }
 
+    /// Creates a disk topic, and writes and syncs messages of 1 KB.
+    mutating func publishKilobytes(_ count: Int) throws {
+        let topic = try TopicName("orders")
+        write { sequencer, wall, batch in
+            _ = sequencer.create(
+                topic, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
+                into: &batch)
+            let draft = Draft(
+                topic: topic, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
+                payload: [UInt8](repeating: 48, count: 1_000))
+            for _ in 0..<count { _ = sequencer.publish(draft, at: wall, into: &batch) }
+        }
+        sync()
+    }
+
     mutating func sync() {
         act { [ledger] in $0.synced(through: ledger.sequencer.sequence, in: &$1) }
     }
@@ -148,6 +163,16 @@ struct LaneBench {
         rightSettings.versions = rightVersions
         right = LaneEnd(node: 2, rightSettings)
         open(in: settings.versions.common(with: rightVersions)!)
+    }
+
+    /// Returns two members. The left one has 6.5 MB of new records, which is more than the send window holds.
+    static func flooded() throws -> LaneBench {
+        var bench = LaneBench()
+        bench.left.write { $0.introduce(name: "left", at: $1, into: &$2) }
+        bench.right.write { $0.introduce(name: "right", at: $1, into: &$2) }
+        bench.runUntilIdle()
+        try bench.left.publishKilobytes(6_500)
+        return bench
     }
 
     /// Opens a session between the two nodes.

@@ -41,6 +41,16 @@ struct LoopMailboxesTests {
         #expect(mailboxes.drain(0, atMost: count) == ([], false))
     }
 
+    @Test("stop a flood from peers while there is still room for this node's publishers")
+    func peerShare() throws {
+        let own = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 1))
+        var mailboxes = LoopMailboxes(loops: 1, limit: 100_000, own: own)
+        _ = mailboxes.append(try records(1...3, payload: 20_000))
+        #expect(mailboxes.isFullForPeers && !mailboxes.isFull)
+        _ = mailboxes.drain(0, atMost: 1)
+        #expect(!mailboxes.isFullForPeers)
+    }
+
     @Test("stop publishers at their limit, and peers a quarter above it")
     func givenLimit() throws {
         var mailboxes = LoopMailboxes(loops: 1, limit: 100_000)

@@ -135,6 +135,7 @@ struct SharedLedgerTests {
         var published = 0
         var refusal: Refusal?
         while refusal == nil, published < 1_000 {
+            #expect(fast.hasWriteBacklog == (32..<64).contains(published))
             switch fast.publish([draft])[0] {
             case .success: published += 1
             case .failure(let refused): refusal = refused

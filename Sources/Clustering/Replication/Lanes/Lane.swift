@@ -17,6 +17,7 @@ struct Lane {
     private var presence = PresenceQueue()
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
+    private(set) var backlog = SendBacklog()
     var reads = PeerReads()
     var corrections = TopicCorrections()
     var told = AnnouncementProgress()
@@ -255,6 +256,13 @@ struct Lane {
         let sizeBefore = body.bytes.count
         peerMessages.fill(&body)
         bytesOwedToRecords = body.isFull ? body.bytes.count - sizeBefore : 0
+    }
+
+    /// Notes how far the peer lags behind this node's records. Call it after sending.
+    mutating func updateBacklog(in tail: RecordTail, at now: MonotonicTime) {
+        let isConnected = isReachable && !isSilent
+        let isLong = push.hasLongBacklog(in: tail)
+        backlog.update(isLong: isLong, position: push.readPosition, isConnected: isConnected, at: now)
     }
 
     /// Numbers a new frame and adds it to the send window, where it stays until the peer has received it.

@@ -52,6 +52,16 @@ package struct RecordPush {
     /// Whether any items from the log or a ring buffer are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
+    /// How far this node has read its records for the peer, as a local sequence number. Unlike ``through``, it also
+    /// advances while the log omits records.
+    var readPosition: UInt64 { if case .log(let from, _) = source { from } else { through } }
+
+    /// Whether the unsent records fill more than a quarter of the tail, or must come from the log.
+    func hasLongBacklog(in tail: RecordTail) -> Bool {
+        guard case .tail(let index) = source, let bytes = tail.byteCount(from: index) else { return true }
+        return bytes > tail.limit / 4
+    }
+
     /// Starts or restarts sending this node's records to the peer. The records come from memory if all of them are
     /// still there, and from the log otherwise.
     ///

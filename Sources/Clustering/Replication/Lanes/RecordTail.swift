@@ -10,10 +10,14 @@ package struct RecordTail {
         package let sequence: UInt64
         package let record: Record
         package let isSyncDeferred: Bool
+        /// The size of all earlier records, modulo 2³². A tail is much smaller, so differences are exact.
+        fileprivate let bytesBefore: UInt32
     }
 
     private var records = Deque<Entry>()
     private var bytes = 0
+    /// The `bytesBefore` of the next entry.
+    private var appendedBytes: UInt32 = 0
     /// The size limit in bytes. A change takes effect with the next record.
     var limit: Int
     /// How many old records have been removed so far. This is also the index of the oldest record that is still in
@@ -39,10 +43,21 @@ package struct RecordTail {
 
     package subscript(index: Int) -> Entry { records[index - base] }
 
+    /// The size of the records from `index` on; nil if some of them are no longer in memory.
+    func byteCount(from index: Int) -> Int? {
+        guard index >= base else { return nil }
+        return index < end ? Int(appendedBytes &- self[index].bytesBefore) : 0
+    }
+
     package mutating func append(_ record: Sequenced) {
-        records.append(Entry(sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred))
+        records.append(
+            Entry(
+                sequence: record.sequence, record: record.record, isSyncDeferred: record.isSyncDeferred,
+                bytesBefore: appendedBytes))
         lastSequence = record.sequence
-        bytes += Self.cost(of: record.record)
+        let cost = Self.cost(of: record.record)
+        bytes += cost
+        appendedBytes &+= UInt32(truncatingIfNeeded: cost)
         while bytes > limit, records.count > 1 { dropFirst() }
     }
 

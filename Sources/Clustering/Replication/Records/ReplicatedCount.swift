@@ -22,6 +22,9 @@ package struct ReplicatedCount {
         self.members = members
     }
 
+    /// How many peers form a majority together with this node.
+    var peersNeeded: Int { min(replicas, max(members, minimumMembers)) / 2 }
+
     /// Reads the number of members and the removed nodes from the registry.
     package mutating func update(from registry: Registry) {
         members = max(1, registry.members.count)
@@ -35,7 +38,6 @@ package struct ReplicatedCount {
     ///   - peers: how far this node's records are synced to each peer's disk.
     /// - Returns: the new value of ``through``; nil if it has not changed.
     package mutating func count(own: UInt64, peers: [(node: NodeID, through: UInt64)]) -> UInt64? {
-        let peersNeeded = min(replicas, max(members, minimumMembers)) / 2
         var through = own
         if peersNeeded > 0 {
             // Find the highest sequence number that at least `peersNeeded` peers have synced. The nested loop avoids

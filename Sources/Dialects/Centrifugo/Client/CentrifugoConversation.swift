@@ -14,6 +14,8 @@ package final class CentrifugoConversation: Dialect {
     private var backlog = CentrifugoBacklog()
     private var stage = Stage.new
     private var ping = Ping.idle
+    /// Whether the node has delayed the client's input since the timer last fired.
+    private var wasInputDelayed = false
     /// The session's id.
     private var client = ""
 
@@ -411,6 +413,8 @@ package final class CentrifugoConversation: Dialect {
         }
     }
 
+    package func publishWasPostponed() { wasInputDelayed = true }
+
     /// Handles the timer: ends expired subscriptions, then either sends a ping or checks that the client has answered
     /// the last ping.
     package func stepsWhenDue() -> [DialectStep] {
@@ -427,8 +431,10 @@ package final class CentrifugoConversation: Dialect {
         case .answered:
             ping = .idle
             outbox.wake(after: settings.pingInterval - settings.pongTimeout)
+        case .unanswered where wasInputDelayed: outbox.wake(after: settings.pongTimeout)
         case .unanswered: outbox.fail(CentrifugoError(.noPong))
         }
+        wasInputDelayed = false
         return outbox.drainSteps()
     }
 }
