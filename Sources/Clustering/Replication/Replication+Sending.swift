@@ -62,8 +62,8 @@ extension Replication {
         let isStalled = lanes[index].window.isStalled(
             frames: settings.maximumStalledFrames, for: settings.stallInterval, at: turn.now)
         guard lanes[index].isReachable, !isStalled else { return }
-        // A read starts only while the window has room, and a backlog of presence or peer messages may leave none.
-        if lanes[index].hasQueuedPresence || lanes[index].bytesOwedToRecords > 0 { read(for: index, in: &turn) }
+        // A read starts only while the window has room, and the frames below may leave none.
+        read(for: index, in: &turn)
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
             var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)

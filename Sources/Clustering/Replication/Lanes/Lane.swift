@@ -46,7 +46,7 @@ struct Lane {
     /// Whether the peer's disk accepted records at the last check.
     var isWritable = true
     /// How many bytes of records go ahead of the messages between event loops, because those have filled a frame.
-    private(set) var bytesOwedToRecords = 0
+    private var bytesOwedToRecords = 0
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted flow control credit. ``LaneFrame/pauseCredit`` counts as credit.
     private(set) var lastCredit: MonotonicTime
@@ -185,9 +185,6 @@ struct Lane {
         guard presence.count < settings.maximumControlItems else { return }
         presence.append(announcements, in: version, told: &told)
     }
-
-    /// Whether presence changes wait for room in the send window.
-    var hasQueuedPresence: Bool { !presence.isEmpty }
 
     /// Queues a control item. The lane sends control items first, and records afterwards.
     mutating func append(_ item: LaneItem) { control.append(item) }
