@@ -5,6 +5,7 @@ import json
 import subprocess
 import urllib.parse
 import urllib.request
+from contextlib import closing
 
 import pytest
 
@@ -12,6 +13,7 @@ from cluster import BINARY, LIMIT, Cluster, eventually
 from live import Refused, connect, live
 from test_requests import ask, next_request
 from tokens import auth_flags, token
+from wire import Wire, masked
 
 ROLES = """
 roles:
@@ -271,3 +273,18 @@ def test_only_a_monitor_sees_the_positions_that_show_when_a_private_topic_is_wri
     for words in ("await", "--vector"):
         done = run(words)
         assert done.returncode == 1 and "right to monitor" in done.stderr, done
+
+
+@pytest.mark.parametrize("form", ["frames", "batch"])
+def test_requests_right_after_a_new_token_run_as_the_new_user(node, form):
+    eve, ann, name = token("eve", ["user"]), token("ann", ["user"]), f"after-auth-{form}"
+    requests = [
+        {"id": 1, "method": "auth", "attributes": {"token": ann}},
+        {"id": 2, "method": "create-topic", "attributes": {"topicName": name, "permission": 127 << 7}},
+    ]
+    if form == "batch":
+        requests = [{"id": 2, "method": "batch", "attributes": {"messages": requests}}]
+    with closing(Wire(node, token=eve)) as wire:
+        wire.socket.sendall(b"".join(masked(0x81, json.dumps(each).encode()) for each in requests))
+        wire.answer(2)
+    assert (status(node, name, ann), status(node, name, eve)) == (200, 403)

@@ -255,17 +255,32 @@ package final class FrontLoop {
     /// Lets a new session reuse the index of a closed one.
     func freeIndex(of connection: ConnectionID) { sessions.freeIndex(of: connection) }
 
-    /// Submits all requests immediately. If a request would have to wait for the loop to deliver a record, it is
-    /// refused instead of postponed. So use this method only if the requests never wait, or if their connection is
-    /// closing.
+    /// Submits all requests immediately. A request that would have to wait is refused instead of postponed. So use this
+    /// method only if the requests never wait, or if their connection is closing.
     ///
     /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
     func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
+        var requests = requests
+        for index in (Self.indexAfterToken(in: requests) ?? requests.count)..<requests.count {
+            let reference = requests[index].request.reference
+            requests[index].request = Request(reference: reference, command: .refuse(.loopIsBehind))
+        }
         shard.execute(requests, arrival: arrival, at: settings.clock(), into: &effects)
         // If the requests published messages, deliver them without waiting for a wakeup.
         if isDeliveryUnderway { executeEffects() } else { finishRequests() }
+    }
+
+    /// The index of the first request that follows a new token; nil if there is none.
+    ///
+    /// The loop verifies a token only after the shard has returned. Later requests must not be in the same call, or
+    /// they would run as the connection's previous user.
+    private static func indexAfterToken(in requests: [(connection: ConnectionID, request: Request)]) -> Int? {
+        for index in requests.indices.dropLast() {
+            if case .authenticate = requests[index].request.command { return index + 1 }
+        }
+        return nil
     }
 
     /// Performs the effects of the requests that just ran, and delivers the records that are still waiting. Usually
@@ -289,7 +304,7 @@ package final class FrontLoop {
     /// - The request comes from a heavy publisher, and the node has a write backlog.
     /// - This event loop must first deliver earlier records.
     /// - The request may change a topic, and some loop has a long backlog of topic changes.
-    /// - The request has a token to verify, and an earlier one of `requests` had a token too.
+    /// - An earlier one of `requests` has a token to verify.
     /// - The queue of ``WaitingInputs`` is full.
     ///
     /// - Parameters:
@@ -305,7 +320,9 @@ package final class FrontLoop {
         let isDeliveryUnderway = isBehind && isDeliveryDue
         var count = 0
         if !waitingInputs.isFull {
-            count = shard.execute(requests, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
+            var ready = requests
+            if let end = Self.indexAfterToken(in: requests) { ready = Array(requests[..<end]) }
+            count = shard.execute(ready, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
         }
         if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
