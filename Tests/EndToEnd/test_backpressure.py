@@ -26,6 +26,10 @@ def create(node, names, **settings):
             client.create(name, **settings)
 
 
+def flooding_client(node):
+    return closing(Wire(node, token=node.token, answers_pings=False))
+
+
 def await_successes(wire, count):
     """Reads responses until the connection has had `count` in total."""
     while len(wire.messages) < count:
@@ -39,7 +43,7 @@ def await_successes(wire, count):
     ids=["large messages", "many headers"],
 )
 def test_a_flood_does_not_outrun_replication(content, rounds):
-    with Cluster(2) as (node, _), closing(Wire(node)) as flooder, ThreadPoolExecutor(1) as pool:
+    with Cluster(2) as (node, _), flooding_client(node) as flooder, ThreadPoolExecutor(1) as pool:
         create(node, TOPICS)
         for _ in range(rounds):
             pool.submit(flooder.say, "publish", id=1, topicName=TOPICS, ack="accepted", **content)
@@ -59,7 +63,7 @@ def test_a_flood_leaves_room_for_other_publishers(monkeypatch, tmp_path, slow_pa
         create(node, TOPICS)
         thread = named_threads(node, "roost-log")[0] if slow_part == "disk" else control_thread(node)
         rounds = 25  # 100 MB, which is more than a queue holds
-        with ThreadPoolExecutor(1) as pool, closing(Wire(node, token=eve)) as flooder, live(node, ann) as other:
+        with ThreadPoolExecutor(1) as pool, flooding_client(node) as flooder, live(node, ann) as other:
             with frozen(thread, is_loop=slow_part != "disk"):
                 for _ in range(rounds):
                     pool.submit(flooder.say, "publish", id=1, topicName=TOPICS, message="x" * 100_000, ack="accepted")
@@ -101,3 +105,16 @@ def test_waiting_publishers_neither_time_out_nor_lose_messages(monkeypatch, tmp_
             sender.result(LIMIT)
         with live(node) as reader:
             assert [int(each["data"][:2]) for each in reader.history("t")] == list(range(count))
+
+
+def test_http_publishers_wait_and_then_succeed(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as (node,), ThreadPoolExecutor(12) as pool:
+        create(node, ["t"])
+        body = {"message": MEGABYTE, "ack": "accepted"}
+        with frozen(control_thread(node)):
+            calls = [pool.submit(node.call, "POST", "/api/v1/topics/t/messages", body) for _ in range(12)]
+            assert all(call.result(LIMIT)[1]["success"] for call in calls)
+        assert node.metric("roost_postponed_publishes_total") > 0
+        with live(node) as reader:
+            assert len(reader.history("t")) == 12

@@ -12,7 +12,9 @@ from live import LIMIT
 class Wire:
     """One connection with a small receive buffer. It reads only when `receive` is called."""
 
-    def __init__(self, node, path="/live", buffer=None, token=None, subprotocol=None):
+    def __init__(self, node, path="/live", buffer=None, token=None, subprotocol=None, answers_pings=True):
+        """Turn `answers_pings` off if another thread sends, because a pong could land inside that thread's frame."""
+        self._answers_pings = answers_pings
         host, port = node.front.split(":")
         self.socket = socket.socket()
         if buffer:
@@ -52,7 +54,7 @@ class Wire:
         while frame := whole(self._held, place):
             opcode, content, place = frame
             assert opcode in (0x81, 0x89, 0x8A), f"opcode {opcode:#x}: {content[:200]}"
-            if opcode == 0x89:
+            if opcode == 0x89 and self._answers_pings:
                 self.socket.sendall(masked(0x8A, content))
             elif opcode == 0x81:
                 messages.append(content.decode())
