@@ -158,6 +158,25 @@ def test_stored_messages_cannot_fill_the_memory(node):
         eventually("the index has room again", lambda: accepts(eve, topics[0]))
 
 
+@pytest.mark.parametrize("node", [96 * MEBIBYTE], indirect=True)
+def test_one_user_cannot_fill_the_index_for_everybody(node):
+    def request(method, **attributes):
+        return json.dumps({"id": 1, "method": method, "attributes": attributes})
+
+    topics = [f"shared-{number}" for number in range(20)]
+    with live(node, ROOT) as root, live(node, ADA) as ada, closing(Wire(node, token=EVE)) as eve:
+        for topic in topics:
+            root.create(topic)
+        ada.create("ada")
+        attributes = {"topicName": ",".join(topics), "messageId": "%d", "message": 1}
+        assert "shorten the retention" in fill(node, EVE, "publish", attributes)
+        for first in range(0, 9_000, BATCH):
+            tables = [f"table-{number}" for number in range(first, first + BATCH)]
+            eve.write_all(request("create-topic", topicName=name, kind="table") for name in tables)
+            eve.write_all(request("publish", topicName=name, key="k", message=1, ack="stored") for name in 2 * tables)
+        ada.publish("ada", "others have room")
+
+
 @pytest.mark.parametrize("node", [2 * MEMORY], indirect=True)
 def test_queue_groups_on_memory_topics_cannot_fill_the_memory(node):
     """The member does not read, so 324 MB of messages wait for it."""

@@ -86,7 +86,7 @@ package struct MemoryShares {
         rows = min(SequencerSettings().rows, bytes / 10 / Self.rowBytes)
         messageIDs = min(SequencerSettings().capacity, bytes / 8 / Self.messageIDBytes)
         // The index may use 1/4 of the memory. It can grow 25% beyond `indexBytes`, so set `indexBytes` to 1/5 (1/5 ×
-        // 1.25 = 1/4).
+        // 1.25 = 1/4). Only the topics of very small owners can take it further (see `IndexShortage`).
         indexBytes = bytes / 5
         // Allow at least 4 MiB. The cluster purges the names of deleted topics only once they take up about 4 MB. With
         // a lower limit, the purge would never start.

@@ -80,11 +80,17 @@ final class LogMonitor: LogObserver {
         }
     }
 
+    /// The most blocked owners that one log message names.
+    private static let loggedOwnerLimit = 30
+
     private func report(_ shortage: IndexShortage) {
         let owners: String
         switch shortage {
         case .nobody: return logger.notice("the index of the log has room again: publishes are accepted")
-        case .owners(let names): owners = names.sorted().joined(separator: ",")
+        case .owners(let names):
+            let listed = names.sorted().prefix(Self.loggedOwnerLimit)
+            let rest = names.count - listed.count
+            owners = listed.joined(separator: ",") + (rest > 0 ? " and \(rest) more" : "")
         case .everybody: owners = "*"
         }
         logger.warning(

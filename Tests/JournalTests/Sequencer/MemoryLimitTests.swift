@@ -43,8 +43,28 @@ struct MemoryLimitTests {
         #expect(IndexShortage(usage: ["eve": 1_000, "ada": 49], limit: 1_000) == .owners(["eve"]))
         #expect(IndexShortage(usage: ["eve": 9_000, "ada": 49], limit: 1_000) == .owners(["eve"]))
         #expect(IndexShortage(usage: ["eve": 1_000, "ada": 50], limit: 1_000) == .owners(["eve", "ada"]))
-        let crowd = Dictionary(uniqueKeysWithValues: (1...32).map { ("user\($0)", 40) })
+        let crowd = Dictionary(uniqueKeysWithValues: (1...38).map { ("user\($0)", 40) })
         #expect(IndexShortage(usage: crowd, limit: 1_000) == .everybody)
+    }
+
+    @Test("does not stop small owners because of other owners' tables")
+    func tables() {
+        let usage = ["eve": 1_500, "bob": 900, "ada": 49]
+        #expect(IndexShortage(usage: usage, tableBytes: 1_400, limit: 1_000) == .owners(["eve", "bob"]))
+    }
+
+    @Test("stops everybody only after a user has filled the topics of hundreds of owners")
+    func manyOwners() {
+        let limit = 1_000_000
+        var usage = ["eve": limit]
+        var victim = 0
+        while victim < 1_000, case .owners(let blocked) = IndexShortage(usage: usage, limit: limit) {
+            if blocked.contains("\(victim)") { victim += 1 }
+            usage["\(victim)", default: 0] += 100
+        }
+        let total: Int = usage.values.reduce(0, +)
+        #expect(victim > 200)
+        #expect(total == 1_500_000)
     }
 
     @Test("refuses new messages while the index is full, except duplicates and those of the node itself")

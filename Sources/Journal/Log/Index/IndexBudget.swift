@@ -8,24 +8,32 @@ package enum IndexShortage: Equatable, Sendable {
     case owners(Set<String>)
     case everybody
 
+    /// How often the threshold for blocking an owner halves before everybody is blocked.
+    private static let stepCount = 8
+
     /// Decides which topic owners to block when the index exceeds its memory limit. The topics of a blocked owner
     /// refuse new messages.
     ///
-    /// An owner who uses at least 5% of the limit is blocked at once (see `reserve(beyond:forUserWith:)`). The other
-    /// owners are blocked only when both of these conditions hold:
-    /// - The index is more than 25% over the limit.
-    /// - Even without its largest owner, the index would use more than 25% of the limit. So one owner alone cannot get
-    ///   everybody blocked.
+    /// An owner who uses at least 5% of the limit is blocked at once. Once the streams are 25% over the limit, this
+    /// threshold halves in eight steps. At 50% over the limit, everybody is blocked. A user can fill the topics of
+    /// other owners too, but needs hundreds of them to take all these steps.
+    ///
+    /// Tables cannot lower the threshold, because nothing here stops them. Neither can the largest owner alone, whose
+    /// records may come from a node with more memory.
     ///
     /// - Parameters:
     ///   - usage: how many bytes of the index each owner uses.
+    ///   - tableBytes: how many of all these bytes belong to tables.
     ///   - limit: the memory limit of the index, in bytes.
-    package init(usage: [String: Int], limit: Int) {
+    package init(usage: [String: Int], tableBytes: Int = 0, limit: Int) {
         let (total, largest) = (usage.values.reduce(0, +), usage.values.max() ?? 0)
-        if min(total - limit, total - largest) > reserve(beyond: limit, forUserWith: 0) {
+        let margin = max(1, reserve(beyond: limit, forUserWith: 0))
+        let excess = min(total - tableBytes - limit, total - largest) - margin
+        if excess >= margin {
             self = .everybody
         } else {
-            self = .owners(Set(usage.filter { reserve(beyond: limit, forUserWith: $0.value) == 0 }.keys))
+            let halvings = excess < 0 ? 0 : 1 + excess * Self.stepCount / margin
+            self = .owners(Set(usage.filter { reserve(beyond: limit, forUserWith: $0.value << halvings) == 0 }.keys))
         }
     }
 
@@ -77,6 +85,8 @@ package struct IndexBudget: Sendable {
         /// How many bytes each topic owner uses. It is nil if only the total is measured, which is faster because no
         /// owners have to be looked up.
         var usage: [String: Int]?
+        /// The part of `usage` that belongs to tables.
+        var tableBytes = 0
     }
 
     /// - Parameter limit: the soft memory limit of the index in bytes. The index can grow beyond it, because topics
@@ -116,7 +126,9 @@ package struct IndexBudget: Sendable {
         let records = max(limit - result.total, limit / 8) / Self.recordBytes + 1
         nextMeasurement = log.appendedThrough.addingWithSaturation(UInt64(records))
         let before = shortage
-        shortage = result.total > limit ? IndexShortage(usage: result.usage ?? [:], limit: limit) : .nobody
+        shortage =
+            result.total > limit
+            ? IndexShortage(usage: result.usage ?? [:], tableBytes: result.tableBytes, limit: limit) : .nobody
         return shortage == before ? nil : shortage
     }
 
@@ -130,7 +142,10 @@ package struct IndexBudget: Sendable {
             let (name, bytes) = topics[pass.position]
             pass.position += 1
             pass.total += bytes
-            if pass.usage != nil { pass.usage?[log.registry.topic(name)?.owner ?? "", default: 0] += bytes }
+            guard pass.usage != nil else { continue }
+            let topic = log.registry.topic(name)
+            pass.usage?[topic?.owner ?? "", default: 0] += bytes
+            if topic?.kind == .table { pass.tableBytes += bytes }
         }
         guard pass.position < topics.count else { return pass }
         measurement = pass
