@@ -71,7 +71,7 @@ struct FairnessTests {
     func channels() {
         let bench = Bench()
         // With this many loops, each has room for 100 public channels.
-        let location = ShardLocation(origin: bench.ledger.home, loops: Occupancy.entriesPerNode / 200)
+        let location = ShardLocation(origin: bench.ledger.home, loops: ShardSettings().presence.countedTopics / 200)
         bench.shard = Shard(access: .standard, ledger: bench.ledger, location: location)
         func subscribed(_ index: UInt32, from address: AddressKey) -> Int {
             let client = ConnectionID(index: index, generation: 1)

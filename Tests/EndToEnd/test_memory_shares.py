@@ -11,6 +11,7 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import evicted
 from live import Refused, live
+from test_floods import send_together
 from test_sql_workers import live_query, one_node, worker_of
 from tokens import PASSWORD, auth_flags, login_flags, token
 from wire import Wire, masked
@@ -175,6 +176,19 @@ def test_one_user_cannot_fill_the_index_for_everybody(node):
             eve.write_all(request("create-topic", topicName=name, kind="table") for name in tables)
             eve.write_all(request("publish", topicName=name, key="k", message=1, ack="stored") for name in 2 * tables)
         ada.publish("ada", "others have room")
+
+
+def test_the_number_of_pusher_channels_depends_on_the_memory(tmp_path):
+    settings = f"loops: 1\nlimits: {{memory-bytes: {MEMORY}}}\npusher:\n  2: {{key: shop, secret: secret}}\n"
+    with Cluster(1, *auth_flags(tmp_path, settings), token=ROOT) as (node,), ExitStack() as stack:
+        replies = []
+        for first in range(0, 17_000, BATCH):
+            wire = stack.enter_context(closing(Wire(node, "/app/shop?protocol=7")))
+            names = [f"channel-{number}" for number in range(first, first + BATCH)]
+            send_together(wire, [{"event": "pusher:subscribe", "data": {"channel": name}} for name in names])
+            while len(replies) < first + BATCH:
+                replies += [reply for reply in wire.receive() if "subscription_" in reply]
+        assert sum("subscription_succeeded" in reply for reply in replies) == MEMORY // 8_192
 
 
 @pytest.mark.parametrize("node", [2 * MEMORY], indirect=True)

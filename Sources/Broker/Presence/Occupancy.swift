@@ -8,9 +8,6 @@ import Model
 /// The loops share their counts as presence entries. For each topic, a loop announces one entry with the number of
 /// subscribers on that loop.
 package struct Occupancy {
-    /// The maximum number of presence entries that a node uses for subscriber counts. Each event loop uses one entry
-    /// per topic. A subscription that would exceed this limit is refused.
-    package static let entriesPerNode = 250_000
     /// The maximum number of topics that one connection can watch. Further topics are ignored. The connection is
     /// notified when a watched topic gets its first subscriber or loses its last one.
     package static let watchLimit = 100
@@ -19,7 +16,8 @@ package struct Occupancy {
     package static let immediateCountLimit = 100
     package static let countDelay: Duration = .seconds(5)
 
-    private let location: ShardLocation
+    /// This loop's share of ``ShardSettings/PresenceSettings/countedTopics``.
+    private let topicLimit: Int
     /// For each topic, the number of this loop's subscriptions that have the option `counted`.
     private var ownCounts: (ordinary: OwnCounts, system: OwnCounts)
     /// For each client address, the number of this loop's subscriptions that have the option `counted`.
@@ -38,8 +36,8 @@ package struct Occupancy {
     private var watchers: [TopicName: ConnectionList] = [:]
     private var watched: [ConnectionID: [TopicName]] = [:]
 
-    package init(location: ShardLocation) {
-        self.location = location
+    package init(settings: ShardSettings, location: ShardLocation) {
+        topicLimit = settings.presence.countedTopics / location.loops
         unreported = PacedQueue(.countNotices, loops: location.loops)
         ownCounts = (OwnCounts(.ordinaryCounts, at: location), OwnCounts(.systemCounts, at: location))
     }
@@ -50,7 +48,7 @@ package struct Occupancy {
     package func refusal(of options: OccupancyOptions, in name: TopicName, from address: AddressKey) -> Refusal? {
         // Ordinary topics may use only half of the limit. The other half is reserved for system topics, to which only
         // authorized clients can subscribe.
-        let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
+        let limit = topicLimit / (name.isSystem ? 1 : 2)
         let total = ownCounts.ordinary.topicCount + ownCounts.system.topicCount
         guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
             !ownCounts.system.contains(name)

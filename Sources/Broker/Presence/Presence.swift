@@ -52,7 +52,7 @@ package struct Presence {
     package init(settings: ShardSettings, location: ShardLocation = ShardLocation()) {
         self.settings = settings
         departures = Departures(loops: location.loops)
-        occupancy = Occupancy(location: location)
+        occupancy = Occupancy(settings: settings, location: location)
     }
 
     package var announcedCount: Int { counts.total }

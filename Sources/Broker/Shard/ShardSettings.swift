@@ -165,6 +165,9 @@ package struct ShardSettings: Sendable {
         /// When the limit is reached, users who hold less than 5% of it may still add entries. The total can then
         /// exceed the limit by up to 25%.
         package var perLoop = 20_000
+        /// The maximum number of topics whose subscribers a node counts (``Occupancy``); default 250,000. A topic
+        /// counts once for each event loop on which it has subscribers.
+        package var countedTopics = 250_000
         /// The maximum number of topics in which a connection can be present; default 1,000.
         package var perConnection = 1_000
         /// The maximum size of a presence member's `state`, in bytes of JSON; default 1 KiB.

@@ -30,6 +30,9 @@ package struct MemoryShares {
     /// A user may join one queue group per 48 KiB of memory. A group needs only several KB, but the node also keeps the
     /// groups that were joined on its peers.
     private static let bytesPerJoinedGroup = 48 << 10
+    /// A node counts the subscribers of one topic per 4 KiB of memory. Each of its peers needs about 1 KB for the
+    /// topic, and cannot refuse it.
+    private static let bytesPerCountedTopic = 4 << 10
 
     /// The hard limit on the number of topics: ``ShardSettings/TopicLimits/ceiling``.
     package let topicCeiling: Int
@@ -74,6 +77,8 @@ package struct MemoryShares {
     package let peerOrderBytes: Int
     /// The memory for one user's queries: ``QuerySettings/memoryPerUser``. All users together get twice as much.
     package let queryBytes: Int
+    /// The most topics whose subscribers the node counts: ``ShardSettings/PresenceSettings/countedTopics``.
+    package let countedTopics: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -116,6 +121,7 @@ package struct MemoryShares {
         groupPositionBytes = min(ShardSettings().consumers.groupPositionBytes, max(bytes / 8 / loops, 8 << 20))
         joinedGroups = max(bytes / loops / Self.bytesPerJoinedGroup, 256)
         peerOrderBytes = bytes / 16
+        countedTopics = min(ShardSettings().presence.countedTopics, bytes / Self.bytesPerCountedTopic)
         // Queries run in processes of their own, so they use what a container has beyond `bytes`: by default, a third
         // more. Allow at least 16 MiB, so that a query can handle the largest messages.
         queryBytes = min(QuerySettings().memoryPerUser, max(bytes / 8, 16 << 20))

@@ -16,6 +16,7 @@ extension ShardSettings {
             requests.bytesPerLoop = shares.loopQueueBytes
             waitingWriteBytes = shares.loopQueueBytes
             peerOrderBytes = shares.peerOrderBytes
+            presence.countedTopics = shares.countedTopics
             reads.totalRecentBytes = shares.loopQueueBytes / 2
         }
         connections.subscriptions = configuration.limits.subscriptions
