@@ -177,7 +177,8 @@ extension Reply {
         }
     }
 
-    private static func byteCount(of messages: [Sequenced]) -> Int {
+    /// Roughly how many bytes of memory these messages use.
+    package static func byteCount(of messages: [Sequenced]) -> Int {
         var bytes = messages.count * itemBytes
         for message in messages { bytes += message.record.payloadCount }
         return bytes

@@ -55,7 +55,8 @@ struct PusherSubscription {
     /// cached event.
     var heldBytes: Int {
         guard let setup else { return 0 }
-        let memberBytes: Int = setup.members?.reduce(0) { $0 + $1.state.count } ?? 0
+        let memberBytes: Int =
+            setup.members?.reduce(0) { $0 + MemoryLayout<MemberIdentity>.stride + $1.state.count } ?? 0
         return memberBytes + (setup.cache?.found?.payloadCount ?? 0)
     }
 

@@ -112,8 +112,8 @@ extension FrontLoop {
         switch sessions.owner(of: connection) {
         case .client(let client):
             if case .authenticated = reply { updateBranches(of: connection) }
-            client.reply(reply, to: reference)
-        case .branch(let client, _): client.reply(reply, to: reference)
+            checkingMemory(for: reply, to: client) { client.reply(reply, to: reference) }
+        case .branch(let client, _): checkingMemory(for: reply, to: client) { client.reply(reply, to: reference) }
         case .httpCall(let call):
             if call.record(reply, to: reference) {
                 call.sendReplies()

@@ -39,6 +39,18 @@ final class ServiceQueuesTests {
         #expect(Array(started.prefix(6)) == [1, 5_001, 2, 5_002, 3, 4])
     }
 
+    @Test("starts few reads while the node is short of memory")
+    func shortage() {
+        queues.setShortOfMemory(true)
+        for index: UInt32 in 1...20 { add(UInt64(index), of: index, root: index) }
+        resume()
+        queues.pageArrived(bytes: 2 << 20)
+        queues.jobEnded(ReadID(rawValue: 1), as: .logRead)
+        #expect(started.count == 4)
+        queues.setShortOfMemory(false)
+        #expect(started.count == 20)
+    }
+
     @Test("lets the sessions of a connection take turns")
     func sessionsTakeTurns() {
         for number: UInt64 in [10, 11, 12] { add(number, of: 1, root: 0) }

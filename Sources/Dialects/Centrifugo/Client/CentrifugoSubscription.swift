@@ -107,7 +107,7 @@ struct CentrifugoSubscription {
     }
 
     /// The total size of the missed messages that are buffered for the client, in bytes.
-    var heldBytes: Int { setup?.recovered?.reduce(0) { $0 + $1.record.payloadCount } ?? 0 }
+    var heldBytes: Int { Reply.byteCount(of: setup?.recovered ?? []) }
 
     /// Whether a publication reached this node after the subscription began.
     func isNew(_ item: Sequenced) -> Bool {

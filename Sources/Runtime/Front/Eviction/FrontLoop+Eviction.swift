@@ -172,6 +172,27 @@ extension FrontLoop {
         }
     }
 
+    /// Calls `send`, which passes `reply` to a client. In a critical shortage, evicts the client if its protocol keeps
+    /// the reply's data for later, for example until a subscription is confirmed.
+    ///
+    /// The ``HeapMeter`` does not see this memory, because other threads allocate pages and presence lists.
+    @inline(__always)
+    func checkingMemory(for reply: Reply, to client: ClientConnection, _ send: () -> Void) {
+        let byteCount = reply.resultBytes
+        guard byteCount >= Self.smallDeliveryBytes, !hasMemory(for: byteCount) else { return send() }
+        let heldBefore = client.dialect.heldBytes
+        send()
+        guard client.stage == .open, let connection = client.connection else { return }
+        if client.dialect.heldBytes - heldBefore >= Self.smallDeliveryBytes { evictSoon(connection) }
+    }
+
+    /// Counts bytes toward the next measurement, and returns whether the node was above its limit at the last one.
+    func isAboveMemoryLimit(afterBuffering byteCount: Int) -> Bool {
+        _ = updateBufferGuard(afterBuffering: byteCount)
+        guard let limit = settings.memoryLimit, let used = bufferGuard?.lastUsed else { return false }
+        return used > limit
+    }
+
     /// Evicts a client whose ``Backlog`` takes a deleted row's last value in a memory shortage. Nothing else limits
     /// these values, because a deletion is a tiny request that the node accepts in any shortage.
     func checkMemory(afterPostponing record: Record, for connection: ConnectionID) {
@@ -287,8 +308,7 @@ extension FrontLoop {
     /// Measures the node's memory if this loop has allocated much since the last time.
     func measureIfHeapHasGrown() {
         guard heapMeter.isMeasurementDue() else { return }
-        _ = updateBufferGuard(afterBuffering: BufferGuard.measuringInterval)
-        if let limit = settings.memoryLimit, let used = bufferGuard?.lastUsed, used > limit { pauseResults() }
+        if isAboveMemoryLimit(afterBuffering: BufferGuard.measuringInterval) { pauseResults() }
     }
 
     /// Evicts a session's connection in the middle of its work. The client's output stops now. The socket is closed in

@@ -63,7 +63,10 @@ final class LoopReads {
     private func pageArrived(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, hasMoreReaders: Bool, on loop: FrontLoop
     ) {
-        jobs.pageArrived(bytes: result.waitingBytes)
+        let bytes = result.waitingBytes
+        jobs.pageArrived(bytes: bytes)
+        // The readers of a shared page need only one copy.
+        if !hasMoreReaders { jobs.setShortOfMemory(loop.isAboveMemoryLimit(afterBuffering: bytes)) }
         jobs.jobEnded(id, as: .logRead)
         loop.afterDelivering(through: loop.shard.lastRecordNeeded(for: id, result)) { [self] in
             pages.append((id, result, hasMoreReaders))

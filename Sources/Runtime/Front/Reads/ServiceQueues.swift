@@ -16,6 +16,9 @@ package struct ServiceQueues {
     /// 16 MiB. Pages that were read from the log wait until the loop handles them. While their total size is above this
     /// limit, no new log read starts.
     private static let waitingPageLimit = 16 << 20
+    /// The limits on reads in flight and on waiting pages while the node is above its memory limit. The normal limits
+    /// could take a small node beyond the limit of its container.
+    private static let shortageLimits = (reads: 4, waitingPageBytes: 1 << 20)
 
     package enum Kind {
         case logRead, description, presenceList
@@ -35,14 +38,17 @@ package struct ServiceQueues {
     private var logReads: ServiceQueue
     private var descriptions = ServiceQueue(limit: lookupLimit)
     private var presenceLists = ServiceQueue(limit: lookupLimit)
+    private let readLimit: Int
+    private var isShortOfMemory = false
     private var waitingPageBytes = 0 {
-        didSet { logReads.setPaused(waitingPageBytes > Self.waitingPageLimit) }
+        didSet { limitReads() }
     }
 
     /// - Parameter memory: the loop's share of `limits.memory-bytes`; nil if there is no limit.
     package init(memory: Int? = nil) {
         let affordable = (memory ?? .max) / Self.memoryPerRead
-        logReads = ServiceQueue(limit: min(max(affordable, Self.readLimits.lowerBound), Self.readLimits.upperBound))
+        readLimit = min(max(affordable, Self.readLimits.lowerBound), Self.readLimits.upperBound)
+        logReads = ServiceQueue(limit: readLimit)
     }
 
     /// Starts a job at once if the limit on running jobs allows it. Otherwise, queues the job.
@@ -75,8 +81,21 @@ package struct ServiceQueues {
 
     package mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }
 
+    /// Lowers or restores the limits on log reads. Reads that have already started continue.
+    package mutating func setShortOfMemory(_ isShort: Bool) {
+        isShortOfMemory = isShort
+        limitReads()
+    }
+
+    private mutating func limitReads() {
+        let (reads, bytes) = isShortOfMemory ? Self.shortageLimits : (readLimit, Self.waitingPageLimit)
+        logReads.setLimit(waitingPageBytes > bytes ? 0 : reads)
+    }
+
     /// Pauses or resumes the lookups of presence lists. Lookups that have already started continue.
-    package mutating func setPresenceListsPaused(_ isPaused: Bool) { presenceLists.setPaused(isPaused) }
+    package mutating func setPresenceListsPaused(_ isPaused: Bool) {
+        presenceLists.setLimit(isPaused ? 0 : Self.lookupLimit)
+    }
 
     /// Drops the waiting jobs of a closed session, and returns their ids.
     package mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
@@ -102,12 +121,11 @@ package struct ServiceQueues {
 private struct ServiceQueue {
     typealias Job = ServiceQueues.Job
 
-    private let limit: Int
+    private var limit: Int
     /// The running jobs that count toward `limit`. Each entry stores the `round` in which the job started, so that
     /// `releaseSlowJobs` can find the slow jobs.
     private var inFlight: [ReadID: Int] = [:]
     private var round = 0
-    private var isPaused = false
     /// The waiting jobs of each session. A session without waiting jobs has no entry.
     private var waiting: [ConnectionID: (root: ConnectionID, jobs: Deque<Job>)] = [:]
     /// The connections that have waiting jobs, in round-robin order. Each is identified by its main session.
@@ -119,7 +137,7 @@ private struct ServiceQueue {
 
     /// See ``ServiceQueues/add(_:as:of:root:)``.
     mutating func add(_ job: Job, of session: ConnectionID, root: ConnectionID) -> ReadID? {
-        guard isPaused || inFlight.count >= limit else {
+        guard inFlight.count >= limit else {
             start(job)
             return nil
         }
@@ -159,14 +177,14 @@ private struct ServiceQueue {
         startWaiting()
     }
 
-    /// Pauses or resumes the queue. While it is paused, no new jobs start, but running jobs continue.
-    mutating func setPaused(_ isPaused: Bool) {
-        self.isPaused = isPaused
+    /// Changes the maximum number of jobs in flight. A limit of 0 pauses the queue. Running jobs continue.
+    mutating func setLimit(_ limit: Int) {
+        self.limit = limit
         startWaiting()
     }
 
     private mutating func startWaiting() {
-        while !isPaused, inFlight.count < limit, let job = removeNext() { start(job) }
+        while inFlight.count < limit, let job = removeNext() { start(job) }
     }
 
     private mutating func start(_ job: Job) {

@@ -1,0 +1,59 @@
+"""Some protocols keep the result of a read until they confirm a subscription. These results must not fill the node."""
+
+import contextlib
+import json
+
+import pytest
+
+import centrifugo
+from cluster import Cluster, eventually
+from crowd import despite_eviction, evicted, raise_own_limit
+from live import live
+from test_deleted_row_memory import EVE, MEMORY, ROOT, staying_within_container
+from tokens import auth_flags
+from wire import Wire, masked
+
+CHANNELS = [f"cache-{number}" for number in range(40)]
+CLIENTS = 600
+
+
+@pytest.fixture
+def node(monkeypatch, tmp_path):
+    if raise_own_limit() < 4_096:
+        pytest.skip("the limit on open files is too low")
+    monkeypatch.setenv("ROOST_LOOPS", "2")
+    settings = f"limits: {{memory-bytes: {MEMORY}}}\npusher:\n  2: {{key: shop, secret: secret}}\n"
+    client = {"token": centrifugo.CONFIGURATION["client"]["token"], "ping_interval": "1h"}
+    flags = centrifugo.flags(tmp_path, {**centrifugo.CONFIGURATION, "client": client})
+    with Cluster(1, *auth_flags(tmp_path, settings), *flags, token=ROOT) as cluster:
+        yield cluster[0]
+
+
+def pusher_cache(node, event):
+    with live(node, EVE) as eve:
+        for channel in CHANNELS:
+            eve.create(f"pusher/2/{channel}")
+            eve.publish(f"pusher/2/{channel}", event, ack="stored")
+    return "/app/shop?protocol=7", [{"event": "pusher:subscribe", "data": {"channel": name}} for name in CHANNELS]
+
+
+def centrifugo_recovery(node, event):
+    commands = [{"id": 1, "connect": {"token": centrifugo.signed("eve")}}]
+    for number, channel in enumerate(CHANNELS, 2):
+        centrifugo.publish(node, f"cache:{channel}", event)
+        commands.append({"id": number, "subscribe": {"channel": f"cache:{channel}", "recover": True}})
+    return "/connection/websocket", commands
+
+
+@pytest.mark.parametrize("prepare", [pusher_cache, centrifugo_recovery])
+def test_unconfirmed_subscriptions_do_not_fill_the_container(node, prepare):
+    path, requests = prepare(node, "x" * 800_000)
+    frames = b"".join(masked(0x81, json.dumps(request).encode()) for request in requests)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(contextlib.closing(Wire(node, path, buffer=2_048))) for _ in range(CLIENTS)]
+        with staying_within_container(node):
+            for client in clients:
+                with contextlib.suppress(OSError):
+                    client.socket.sendall(frames)
+            eventually("the node has closed most clients", lambda: evicted(node) > CLIENTS / 2)
+    assert despite_eviction(node, lambda: node.call("GET", "/healthz"))[0] == 200
