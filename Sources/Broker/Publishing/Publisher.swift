@@ -16,7 +16,7 @@ final class Publisher {
     /// How many bytes clients may publish before this loop checks for a write backlog again.
     private var credit = Publisher.bytesPerCheck
 
-    /// Checking for a write backlog takes locks, so it is done only after this many bytes.
+    /// Checking for a write backlog takes locks, so up to this many bytes are published between two checks.
     private static let bytesPerCheck = 256 << 10
 
     init(
@@ -60,7 +60,9 @@ final class Publisher {
         // One request can publish to many topics, so the batch itself can become a backlog.
         sequence(&batch, &turn)
         guard !context.ledger.hasWriteBacklog else { return false }
-        credit = Self.bytesPerCheck
+        // All users share the credit. If they knew its size, they could work out how much others have published.
+        var chance = RandomSource(seed: UInt64(truncatingIfNeeded: turn.now.monotonic.nanoseconds))
+        credit = Int.random(in: 1...Self.bytesPerCheck, using: &chance)
         return true
     }
 
