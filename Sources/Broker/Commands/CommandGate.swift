@@ -6,12 +6,17 @@ final class CommandGate {
     private let topicHandler: TopicHandler
     private let validator: PublishValidator
     private let deliverer: Deliverer
+    private let rowDeletions: RowDeleter
 
-    init(context: ShardContext, topicHandler: TopicHandler, validator: PublishValidator, deliverer: Deliverer) {
+    init(
+        context: ShardContext, topicHandler: TopicHandler, validator: PublishValidator, deliverer: Deliverer,
+        rowDeletions: RowDeleter
+    ) {
         self.context = context
         self.topicHandler = topicHandler
         self.validator = validator
         self.deliverer = deliverer
+        self.rowDeletions = rowDeletions
     }
 
     /// Prepares to run a request. Returns false if the request cannot run yet.
@@ -25,6 +30,7 @@ final class CommandGate {
         -> Bool
     {
         if request.command.prerequisite == .allRecords { deliverer.deliverPending(&turn) }
+        if wouldExposeRows(request.command, sessionIndex) { return false }
         guard mayWait || deliverer.isBehind else { return true }
         if mayWait, deliverer.isBehind, context.sessions[sessionIndex].lastWrite > context.topics.deliveredThrough,
             !request.mayOvertakeOwnWrites
@@ -33,6 +39,16 @@ final class CommandGate {
         }
         if lacksRecords(for: request.command, arrival: arrival) { return false }
         return createTopicsOnFirstUse(by: request.command, sessionIndex, &turn)
+    }
+
+    /// Whether the command grants rights on a private table in which the session's earlier writes are still waiting.
+    /// The new readers would see the values that these writes remove.
+    private func wouldExposeRows(_ command: Command, _ sessionIndex: SessionIndex) -> Bool {
+        guard case .changeTopic(let name, _, let permission?) = command,
+            rowDeletions.hasWrites(to: name, from: context.sessions[sessionIndex].connection),
+            let current = context.topics[name]?.definition.settings.permission
+        else { return false }
+        return current.isPrivate && !current.covers(permission)
     }
 
     /// Whether the command depends on records that this event loop has not processed yet.

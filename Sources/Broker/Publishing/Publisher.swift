@@ -55,6 +55,27 @@ final class Publisher {
         return !isAllowed
     }
 
+    /// Whether a write must wait because too many others already wait for row deletions in its table.
+    ///
+    /// Refusing the write would let one user choose which writes of another user fail. If the first write of a private
+    /// row failed, a later update without `readers` would create a public row.
+    func mustWaitForRowDeletions(in table: TopicName) -> Bool { rowDeletions.isFull(for: table) }
+
+    /// Returns a refusal if a message may be meant for a deleted private topic. See ``DelayedPublishers``.
+    func refusalOfDelayed(_ publish: Command.Publish, from connection: ConnectionID, at now: Now) -> Refusal? {
+        guard context.delayedPublishers.hasDeletions else { return nil }
+        let current = context.topics[publish.topic]?.definition
+        let age: Duration = current.map { now.wall - $0.created.wall } ?? .zero
+        let wasDeleted = age < DelayedPublishers.deletionLifetime && context.deletedGeneration(of: publish.topic) > 0
+        let mustRefuse = context.delayedPublishers.mustRefuse(
+            publish.topic, from: connection, current: current, wasDeleted: wasDeleted, at: now.monotonic)
+        guard mustRefuse else { return nil }
+        context.delayedPublishers.extendDelay(of: connection, at: now.monotonic)
+        return .invalidMessage(
+            "topic \"\(publish.topic)\" was deleted while this connection's messages were waiting: "
+                + "check its permissions, then reconnect")
+    }
+
     private func renewCredit(_ batch: inout PublishBatch, _ turn: inout Turn) -> Bool {
         guard !context.ledger.hasWriteBacklog else { return false }
         // One request can publish to many topics, so the batch itself can become a backlog.

@@ -13,6 +13,8 @@ extension Shard {
     /// - A request that depends on undelivered records (``Prerequisite``). If `mayStopEarly` is false, such a request
     ///   is refused.
     /// - A heavy publisher's message, while the node has a write backlog. If `mayStopEarly` is false, it is refused.
+    /// - A write to a table whose ``RowDeletionQueue`` is full, or a change of a private table's permission while the
+    ///   session has writes in that queue. If `mayStopEarly` is false, they are refused.
     /// - The second authentication request in `requests`.
     /// - A request that could change a topic, if too many topic changes are already pending.
     ///
@@ -40,7 +42,16 @@ extension Shard {
             }
             var mustWait = false
             if case .publish(let publish) = command {
-                mustWait = publisher.mustWait(publish, sessionIndex, &publishes, &turn)
+                mustWait =
+                    publisher.mustWait(publish, sessionIndex, &publishes, &turn)
+                    || (mayStopEarly && publisher.mustWaitForRowDeletions(in: publish.topic))
+                if let refusal = publisher.refusalOfDelayed(publish, from: connection, at: now) {
+                    count += 1
+                    chargeRequest(of: connection, &turn)
+                    publisher.sequence(&publishes, &turn)
+                    turn.refuse(refusal, connection, requests[index].request.reference)
+                    continue
+                }
                 // A publish needs no preparation if its topic is known and there is no delivery backlog.
                 if !mustWait, !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
                     count += 1
@@ -57,6 +68,7 @@ extension Shard {
             }
             let request = requests[index].request
             if mustWait || !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
+                if mustWait { context.delayedPublishers.publishWaited(on: connection, at: turn.now.monotonic) }
                 if mayStopEarly { break }
                 publisher.sequence(&publishes, &turn)
                 for _ in 0..<request.command.replyCount { turn.refuse(.loopIsBehind, connection, request.reference) }
@@ -74,6 +86,9 @@ extension Shard {
                 perform(request, sessionIndex, &turn)
                 context.endStep(mark, of: command.managesTopic ? nil : connection, &turn)
             }
+        }
+        if count < requests.count {
+            context.delayedPublishers.extendDelay(of: requests[count].connection, at: now.monotonic)
         }
         publisher.endBatch(&publishes, &turn)
         return count

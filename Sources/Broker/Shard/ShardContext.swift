@@ -47,6 +47,8 @@ package final class ShardContext {
     /// Swift's runtime exclusivity checks are off for speed: they would run several times for each message. That is
     /// safe because no code calls another part of the shard while it accesses this property.
     @exclusivity(unchecked) var counters = ShardCounters()
+    /// Swift's runtime exclusivity checks are off, as for ``counters``.
+    @exclusivity(unchecked) var delayedPublishers = DelayedPublishers()
 
     private unowned var recordDeliverer: (any RecordDeliverer)?
     private unowned var announcementCounter: (any AnnouncementCounter)?

@@ -21,6 +21,14 @@ final class RowDeleter {
     /// many writes are already waiting.
     func hasRoom(for draft: Draft, heldBytes: Int) -> Bool { rowDeletions.hasRoom(for: draft, heldBytes: heldBytes) }
 
+    /// Whether a write to a table would have to wait for a row deletion, and too many writes are already waiting.
+    func isFull(for table: TopicName) -> Bool { rowDeletions.isFull(for: table) }
+
+    /// Whether any of a connection's writes to a table are waiting, including deletions.
+    func hasWrites(to table: TopicName, from connection: ConnectionID) -> Bool {
+        rowDeletions.hasWrites(to: table, from: connection)
+    }
+
     func append(_ draft: Draft, _ entry: PublishBatch.Entry) { rowDeletions.append(draft, entry) }
 
     /// Starts to read the rows that are waiting to be deleted, as of the local sequence number `last`.

@@ -37,6 +37,8 @@ struct RowDeletionQueue {
     /// The waiting publishes, in order.
     var entries: [PublishBatch.Entry] { items.map(\.entry) }
 
+    func hasWrites(from connection: ConnectionID) -> Bool { items.contains { $0.entry.connection == connection } }
+
     mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
         let row = NameHash(of: draft.key ?? "")
         items.append(Item(draft: draft, entry: entry, state: draft.endsRow ? .unread : .ready, row: row))

@@ -45,8 +45,18 @@ package struct RowDeletions {
     ///
     /// - Parameter heldBytes: the memory that the write uses while it is queued.
     package func hasRoom(for draft: Draft, heldBytes: Int) -> Bool {
-        if let queue = queues[draft.topic] { return !queue.isFull && byteCount < byteLimit }
+        if isBlocking(draft.topic) { return !isFull(for: draft.topic) }
         return !draft.endsRow || heldBytes <= Self.smallBytes || byteCount < byteLimit
+    }
+
+    /// Whether writes to a table are waiting, and no further one may be queued.
+    func isFull(for table: TopicName) -> Bool {
+        guard !queues.isEmpty, let queue = queues[table] else { return false }
+        return queue.isFull || byteCount >= byteLimit
+    }
+
+    func hasWrites(to table: TopicName, from connection: ConnectionID) -> Bool {
+        queues[table]?.hasWrites(from: connection) ?? false
     }
 
     package mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {

@@ -30,7 +30,10 @@ final class TopicUpdater {
         if let known, let after = transition.after, known.generation == after.generation {
             return change(to: after, &turn)
         }
-        if known != nil { end(transition.name, &turn) }
+        if let known {
+            context.delayedPublishers.topicDeleted(known, at: turn.now.monotonic)
+            end(transition.name, &turn)
+        }
         if let after = transition.after { create(after, heads: transition.heads, &turn) }
     }
 

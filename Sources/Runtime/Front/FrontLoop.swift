@@ -300,7 +300,8 @@ package final class FrontLoop {
     /// to topics, or because the node has a write backlog.
     static let retryDelay = TimeAmount.milliseconds(2)
 
-    /// Submits requests in order, and stops at the first one that must wait. A request waits in five cases:
+    /// Submits requests in order, and stops at the first one that must wait. A request waits in these cases:
+    /// - The request must wait for row deletions in its table.
     /// - The request comes from a heavy publisher, and the node has a write backlog.
     /// - This event loop must first deliver earlier records.
     /// - The request may change a topic, and some loop has a long backlog of topic changes.

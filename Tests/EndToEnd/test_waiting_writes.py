@@ -1,0 +1,87 @@
+"""A write that has to wait must not become visible to the wrong readers."""
+
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import pytest
+
+import mqtt
+from cluster import Cluster
+from live import LIMIT, live
+from node_threads import control_thread, frozen, named_threads
+from test_floods import frames, send_together
+from tokens import auth_flags, token
+from wire import Wire
+
+ANN, EVE, ROOT = token("ann", ["user"]), token("eve", ["user"]), token("root", ["admin"])
+OWNER_ONLY, GUESTS_READ, ALL_RIGHTS = 127 << 7, 2, (1 << 21) - 1
+
+
+@pytest.fixture
+def node(monkeypatch, tmp_path):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1, *auth_flags(tmp_path), token=ROOT) as cluster:
+        yield cluster[0]
+
+
+def request(method, **attributes):
+    return {"id": 1, "method": method, "attributes": {"topicName": "vault", **attributes}}
+
+
+def refusals(wire, count):
+    """Reads `count` responses, and returns those that report an error."""
+    responses = (frame for frame in frames(wire) if frame["type"] == "response")
+    return [response for response in itertools.islice(responses, count) if not response["ok"]]
+
+
+def test_opening_a_table_does_not_overtake_the_deletion_of_a_row(node):
+    with live(node, ANN) as ann, live(node, EVE) as eve, closing(Wire(node, token=ANN)) as wire:
+        ann.create("vault", kind="table", permission=OWNER_ONLY)
+        ann.publish("vault", {"pin": "secret"}, key="old", ack="stored")
+        eve.subscribe("#")
+        opening = request("set-topic", permission=OWNER_ONLY | GUESTS_READ)
+        send_together(wire, [request("publish", key="old", message=None), opening])
+        assert refusals(wire, 2) == []
+        ann.publish("vault", {"pin": "public"}, key="new")
+        assert eve.event()["key"] == "new"
+
+
+def test_a_flood_of_deletions_does_not_make_the_writes_of_other_users_fail(node):
+    with live(node, ANN) as ann, ExitStack() as stack:
+        ann.create("vault", kind="table", permission=ALL_RIGHTS)
+        flooders = [stack.enter_context(closing(Wire(node, token=EVE))) for _ in range(2)]
+        writer = stack.enter_context(closing(Wire(node, token=ANN)))
+        deletions = [request("publish", key="missing", message=None)] * 512
+        write = request("publish", key="pin", message={"pin": 1}, readers={"users": ["ann"]})
+        # Without the log's thread, no deletion can read its row. A probe shows how far the node has read.
+        probe = {**request("get-topic-permission"), "id": "probe"}
+        with frozen(named_threads(node, "roost-log")[0], is_loop=False):
+            for flooder in flooders:
+                send_together(flooder, [*deletions, probe])
+                flooder.answer("probe")
+            send_together(writer, [write])
+            ann.ask("get-topic-permission", topicName="vault")
+        assert refusals(writer, 1) == []
+
+
+@pytest.mark.parametrize("is_name_taken", [False, True], ids=["created on first use", "created by another user"])
+def test_waiting_messages_do_not_go_to_the_successor_of_a_private_topic(node, is_name_taken):
+    device = mqtt.Client(node, user="ann", password=ANN)
+    with live(node, ANN) as ann, live(node, EVE) as eve, ThreadPoolExecutor(1) as pool, device.socket:
+        ann.create("vault", permission=OWNER_ONLY)
+        ann.create("bulk", permission=OWNER_ONLY)
+        ann.subscribe("bulk")
+        bulk = device.packets.publish("bulk", b"x" * 1_000_000)
+        with frozen(control_thread(node)):
+            # From the fourth message on, the node takes only two of these a second.
+            sending = pool.submit(device.send, *[bulk] * 50, device.packets.publish("vault", b"secret", 1))
+            ann.take(8)
+            ann.ask("destroy-topic", topicName="vault")
+            if is_name_taken:
+                eve.create("vault")
+        sending.result(LIMIT)
+        assert int.from_bytes(device.expect(mqtt.PUBACK)[2:3]) >= 0x80
+        if not is_name_taken:
+            eve.create("vault")
+        assert eve.history("vault") == []
