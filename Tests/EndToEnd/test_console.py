@@ -607,6 +607,8 @@ def test_the_history_is_paged(console, node, connect_client, browser):
         browser.key("ArrowUp")
         browser.key("ArrowRight")
     assert browser.run("document.activeElement.value")
+    # On New Year's Day, that time can still be in the future.
+    browser.run("document.activeElement.value = '2020' + document.activeElement.value.slice(4)")
     console.press("Show")
     browser.until(f"{newest} === '99'")
 
