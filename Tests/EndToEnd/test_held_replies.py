@@ -1,14 +1,16 @@
-"""Some protocols keep the result of a read until they confirm a subscription. These results must not fill the node."""
+"""Some protocols keep the result of a read until they can answer. These results must not fill the node."""
 
 import contextlib
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import centrifugo
 from cluster import Cluster, eventually
-from crowd import despite_eviction, evicted, raise_own_limit
+from crowd import DISCONNECTED, despite_eviction, evicted, raise_own_limit
 from live import live
+from node_threads import frozen, named_threads
 from test_deleted_row_memory import EVE, MEMORY, ROOT, staying_within_container
 from tokens import auth_flags
 from wire import Wire, masked
@@ -57,3 +59,23 @@ def test_unconfirmed_subscriptions_do_not_fill_the_container(node, prepare):
                     client.socket.sendall(frames)
             eventually("the node has closed most clients", lambda: evicted(node) > CLIENTS / 2)
     assert despite_eviction(node, lambda: node.call("GET", "/healthz"))[0] == 200
+
+
+def test_unfinished_http_calls_do_not_fill_the_container(node):
+    topics = [f"t{number}" for number in range(40)]
+    with live(node, EVE) as eve:
+        for topic in topics:
+            eve.create(topic)
+            eve.publish(topic, "x" * 1_000_000, ack="stored")
+    # The oldest messages are no longer cached, so each read makes a copy.
+    fields = " ".join(f'{topic}: history(topic: "{topic}") {{ messages {{ offset }} }}' for topic in topics[:16])
+
+    def read(_):
+        with contextlib.suppress(*DISCONNECTED):
+            return node.call("POST", "/graphql", {"query": f"{{ {fields} }}"}, token=EVE)
+
+    assert "errors" not in read(0)[1]
+    # The event loops must not depend on the memory guard, which can be late on a busy machine.
+    with staying_within_container(node), frozen(named_threads(node, "roost-memory")[0], is_loop=False):
+        with ThreadPoolExecutor(30) as pool:
+            list(pool.map(read, range(30)))

@@ -115,7 +115,7 @@ extension FrontLoop {
             checkingMemory(for: reply, to: client) { client.reply(reply, to: reference) }
         case .branch(let client, _): checkingMemory(for: reply, to: client) { client.reply(reply, to: reference) }
         case .httpCall(let call):
-            if call.record(reply, to: reference) {
+            if call.record(limiting(reply, for: call), to: reference) {
                 call.sendReplies()
                 closeLater(connection)
             } else if call.isAbandoned {

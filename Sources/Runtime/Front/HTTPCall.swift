@@ -76,6 +76,9 @@ final class HTTPCall {
         return bytes
     }
 
+    /// The size of the results that the call has collected, in bytes.
+    var resultBytes: Int { budget.usedBytes }
+
     /// Whether the call can be dropped, because the client has disconnected and no writes are pending. Any remaining
     /// commands only read, and nobody would receive their results.
     var isAbandoned: Bool { pendingWrites == 0 && isClientGone?() == true }

@@ -186,6 +186,15 @@ extension FrontLoop {
         if client.dialect.heldBytes - heldBefore >= Self.smallDeliveryBytes { evictSoon(connection) }
     }
 
+    /// Replaces the result of a read with a refusal if the node has no memory for it. An HTTP call keeps all its
+    /// results until the last one has arrived, which is too late for the ``HandlerGuard``'s own check.
+    func limiting(_ reply: Reply, for call: HTTPCall) -> Reply {
+        let byteCount = reply.resultBytes
+        guard byteCount > 0, isAboveMemoryLimit(afterBuffering: byteCount) else { return reply }
+        let isAllowed = HandlerGuard(limit: settings.memoryLimit).allows(call.resultBytes + byteCount)
+        return isAllowed ? reply : HandlerGuard.refusal
+    }
+
     /// Counts bytes toward the next measurement, and returns whether the node was above its limit at the last one.
     func isAboveMemoryLimit(afterBuffering byteCount: Int) -> Bool {
         _ = updateBufferGuard(afterBuffering: byteCount)
