@@ -178,6 +178,15 @@ def test_one_user_cannot_fill_the_index_for_everybody(node):
         ada.publish("ada", "others have room")
 
 
+def test_the_size_of_log_files_depends_on_the_memory(node):
+    """A compaction builds a whole file in memory."""
+    with live(node, EVE) as eve:
+        eve.create("eve")
+        for _ in range(20):
+            eve.publish("eve", "x" * 1_000_000, ack="stored")
+    assert max(file.stat().st_size for file in node.data.glob("log-*.roost")) <= MEMORY // 8
+
+
 def test_the_number_of_pusher_channels_depends_on_the_memory(tmp_path):
     settings = f"loops: 1\nlimits: {{memory-bytes: {MEMORY}}}\npusher:\n  2: {{key: shop, secret: secret}}\n"
     with Cluster(1, *auth_flags(tmp_path, settings), token=ROOT) as (node,), ExitStack() as stack:

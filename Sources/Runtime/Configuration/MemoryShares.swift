@@ -79,6 +79,8 @@ package struct MemoryShares {
     package let queryBytes: Int
     /// The most topics whose subscribers the node counts: ``ShardSettings/PresenceSettings/countedTopics``.
     package let countedTopics: Int
+    /// The size of a log file: ``LogSettings/segmentBytes``.
+    package let segmentBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -111,6 +113,8 @@ package struct MemoryShares {
         // Give the ring buffers at least 8 MiB. Each user's share is one eighth of `ringsBytes`, and that share must be
         // large enough for the full history of one memory topic.
         ringsBytes = min(LogSettings().ringsBytes, max(bytes / 8, 8 << 20))
+        // Compaction and repair build a segment's new file in memory, together with the location of each message.
+        segmentBytes = min(LogSettings().segmentBytes, max(bytes / 8, 8 << 20))
         // The queues of the log, the event loops and the control plane hold the same records, so one share covers all.
         backlogBytes = min(LoopMailboxes.defaultLimit, max(bytes / 8, 16 << 20))
         // This node's own publishers stop at `backlogBytes`. Leave some room for the records of peers.

@@ -22,7 +22,7 @@ extension EngineSettings {
         if let shares = configuration.memoryShares {
             (sequencer.rows, sequencer.deletedNameBytes) = (shares.rows, shares.deletedNameBytes)
             logThread.indexBytes = shares.indexBytes
-            log.ringsBytes = shares.ringsBytes
+            (log.ringsBytes, log.segmentBytes) = (shares.ringsBytes, shares.segmentBytes)
             backlogBytes = shares.backlogBytes
             unsyncedBytes = shares.unsyncedBytes
             logThread.backlogLimit = shares.backlogBytes
