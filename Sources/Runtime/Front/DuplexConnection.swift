@@ -184,10 +184,17 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     private func rest(for time: TimeAmount) {
         input.pause(for: .rest)
-        loop.eventLoop.assumeIsolated().scheduleTask(in: time) {
-            self.input.endPause(for: .rest)
-            self.scheduleTurn()
-        }
+        loop.eventLoop.assumeIsolated().scheduleTask(in: time) { self.endRest() }
+    }
+
+    private func restUntilRetry() {
+        input.pause(for: .rest)
+        loop.retries.schedule { self.endRest() }
+    }
+
+    private func endRest() {
+        input.endPause(for: .rest)
+        scheduleTurn()
     }
 
     // MARK: Requests
@@ -335,7 +342,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
                 // If none of the requests could run, pause before trying again. Skip the pause if this loop still has
                 // records to deliver. The requests may be waiting for those records, and each retry delivers more of
                 // them.
-                if remaining.count == requests.count, !loop.isBehind { rest(for: FrontLoop.retryDelay) }
+                if remaining.count == requests.count, !loop.isBehind { restUntilRetry() }
             }
         } else {
             loop.submit(requests, arrival: arrival)

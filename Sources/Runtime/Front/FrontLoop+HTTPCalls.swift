@@ -98,9 +98,7 @@ final class PostponedRequests: ScheduledInput {
         guard !loop.isStopping, loop.sessions.owner(of: connection) != nil else { return }
         loop.submit(due, arrival: arrival) { rest, _ in
             requests = Array(rest)
-            loop.eventLoop.assumeIsolated().scheduleTask(in: FrontLoop.retryDelay) {
-                self.loop.input.enqueue(self, waitingBytes: 0)
-            }
+            loop.retries.schedule { self.loop.input.enqueue(self, waitingBytes: 0) }
         }
     }
 

@@ -55,6 +55,7 @@ package final class FrontLoop {
     let dialectTimers: DialectTimers
     let handshakes: HandshakeScheduler
     let input: InputScheduler
+    let retries: RetryTimers
     /// The arrays into which this loop's WebSocket connections decode their input.
     var scratch = (
         events: ScratchArray<MessageEvent>(), requests: ScratchArray<(connection: ConnectionID, request: Request)>()
@@ -118,6 +119,7 @@ package final class FrontLoop {
         backlogs = BacklogScheduler(pause: pause)
         handshakes = HandshakeScheduler(pause: pause)
         input = InputScheduler(on: eventLoop, pause: pause)
+        retries = RetryTimers(on: eventLoop)
         headTimeouts = HeadTimeouts(settings.timeouts.head, on: port)
         dialectTimers = DialectTimers(on: port, pause: pause)
         lingering = LingeringSockets(
@@ -295,10 +297,6 @@ package final class FrontLoop {
 
     /// Whether records are waiting for delivery on this loop.
     var isBehind: Bool { shard.isBehind }
-
-    /// The delay before retrying a request that was postponed because an event loop is still applying earlier changes
-    /// to topics, or because the node has a write backlog.
-    static let retryDelay = TimeAmount.milliseconds(2)
 
     /// Submits requests in order, and stops at the first one that must wait. A request waits in these cases:
     /// - The request must wait for row deletions in its table.
