@@ -2,7 +2,7 @@
 
 import itertools
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
@@ -35,6 +35,19 @@ def refusals(wire, count):
     return [response for response in itertools.islice(responses, count) if not response["ok"]]
 
 
+@contextmanager
+def delaying(node, owner, start_sending):
+    """Applies backpressure to a client that sends many large messages to the topic `bulk`."""
+    owner.create("bulk", permission=OWNER_ONLY)
+    owner.subscribe("bulk")
+    with frozen(control_thread(node)):
+        sending = start_sending()
+        # From the fourth message on, the node takes only two of them a second.
+        owner.take(8)
+        yield
+    sending.result(LIMIT)
+
+
 def test_opening_a_table_does_not_overtake_the_deletion_of_a_row(node):
     with live(node, ANN) as ann, live(node, EVE) as eve, closing(Wire(node, token=ANN)) as wire:
         ann.create("vault", kind="table", permission=OWNER_ONLY)
@@ -65,22 +78,43 @@ def test_a_flood_of_deletions_does_not_make_the_writes_of_other_users_fail(node)
         assert refusals(writer, 1) == []
 
 
+def test_a_deletion_without_the_right_takes_no_place_in_the_queue(node):
+    with live(node, ANN) as ann, closing(Wire(node, token=EVE)) as eve:
+        ann.create("vault", kind="table")
+        with frozen(named_threads(node, "roost-log")[0], is_loop=False):
+            send_together(eve, [request("publish", key="pin", message=None), request("get-topic-permission")])
+            assert [each["code"] for each in refusals(eve, 1)] == ["PERMISSION_DENIED"]
+
+
+def test_waiting_rows_and_presence_do_not_go_to_the_successor_of_a_table(node):
+    later = [
+        request("publish", key="pin", message={"pin": "secret"}),
+        request("subscribe", presence=True),
+        request("set-presence", state="secret"),
+    ]
+    bulk = [request("publish", topicName="bulk", message="x" * 1_000_000, ack="accepted")] * 50
+    with live(node, ANN) as ann, live(node, EVE) as eve, ThreadPoolExecutor(1) as pool:
+        ann.create("vault", kind="table")
+        ann.publish("vault", {"pin": 1}, key="pin", readers={"users": ["ann"]})
+        with closing(Wire(node, token=ANN, answers_pings=False)) as writer:
+            with delaying(node, ann, lambda: pool.submit(send_together, writer, bulk + later)):
+                ann.ask("destroy-topic", topicName="vault")
+                eve.create("vault")
+            refused = refusals(writer, len(bulk + later))
+    assert [each["method"] for each in refused if "was deleted" in each["error"]] == ["publish", "set-presence"]
+
+
 @pytest.mark.parametrize("is_name_taken", [False, True], ids=["created on first use", "created by another user"])
 def test_waiting_messages_do_not_go_to_the_successor_of_a_private_topic(node, is_name_taken):
     device = mqtt.Client(node, user="ann", password=ANN)
     with live(node, ANN) as ann, live(node, EVE) as eve, ThreadPoolExecutor(1) as pool, device.socket:
         ann.create("vault", permission=OWNER_ONLY)
-        ann.create("bulk", permission=OWNER_ONLY)
-        ann.subscribe("bulk")
-        bulk = device.packets.publish("bulk", b"x" * 1_000_000)
-        with frozen(control_thread(node)):
-            # From the fourth message on, the node takes only two of these a second.
-            sending = pool.submit(device.send, *[bulk] * 50, device.packets.publish("vault", b"secret", 1))
-            ann.take(8)
+        packets = [device.packets.publish("bulk", b"x" * 1_000_000)] * 50
+        packets.append(device.packets.publish("vault", b"secret", 1))
+        with delaying(node, ann, lambda: pool.submit(device.send, *packets)):
             ann.ask("destroy-topic", topicName="vault")
             if is_name_taken:
                 eve.create("vault")
-        sending.result(LIMIT)
         assert int.from_bytes(device.expect(mqtt.PUBACK)[2:3]) >= 0x80
         if not is_name_taken:
             eve.create("vault")

@@ -3,16 +3,18 @@ import Model
 /// Decides whether a command may run now, or must wait until this event loop has processed earlier log records.
 final class CommandGate {
     private let context: ShardContext
+    private let authorizer: Authorizer
     private let topicHandler: TopicHandler
     private let validator: PublishValidator
     private let deliverer: Deliverer
     private let rowDeletions: RowDeleter
 
     init(
-        context: ShardContext, topicHandler: TopicHandler, validator: PublishValidator, deliverer: Deliverer,
-        rowDeletions: RowDeleter
+        context: ShardContext, authorizer: Authorizer, topicHandler: TopicHandler, validator: PublishValidator,
+        deliverer: Deliverer, rowDeletions: RowDeleter
     ) {
         self.context = context
+        self.authorizer = authorizer
         self.topicHandler = topicHandler
         self.validator = validator
         self.deliverer = deliverer
@@ -39,6 +41,31 @@ final class CommandGate {
         }
         if lacksRecords(for: request.command, arrival: arrival) { return false }
         return createTopicsOnFirstUse(by: request.command, sessionIndex, &turn)
+    }
+
+    /// Returns a refusal if a command's content may be meant for a deleted private topic. See ``DelayedPublishers``.
+    func refusalOfDelayed(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
+        guard context.delayedPublishers.hasDeletions, let name = command.destination else { return nil }
+        let connection = context.sessions[sessionIndex].connection
+        let current = context.topics[name]?.definition
+        let age: Duration = current.map { now.wall - $0.created.wall } ?? .zero
+        let wasDeleted = age < DelayedPublishers.deletionLifetime && context.deletedGeneration(of: name) > 0
+        let mustRefuse = context.delayedPublishers.mustRefuse(
+            name, from: connection, current: current, wasDeleted: wasDeleted, at: now.monotonic)
+        guard mustRefuse else { return nil }
+        context.delayedPublishers.extendDelay(of: connection, at: now.monotonic)
+        // A client without rights must get its usual refusal, which does not reveal the deletion.
+        let principal = context.sessions[sessionIndex].principal
+        let standIn = authorizer.standIn(for: name, principal)
+        func mayUse(_ topic: TopicDefinition?) -> Bool {
+            [AccessAction.read, .write].contains {
+                context.access.refusal(of: $0, on: name, topic, for: principal) == nil
+            }
+        }
+        guard mayUse(standIn) || mayUse(current ?? standIn) else { return nil }
+        return .invalidMessage(
+            "topic \"\(name)\" was deleted while this connection's messages were waiting: "
+                + "check its permissions, then reconnect")
     }
 
     /// Whether the command grants rights on a private table in which the session's earlier writes are still waiting.

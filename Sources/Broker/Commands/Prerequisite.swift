@@ -43,6 +43,15 @@ extension Command {
         }
     }
 
+    /// The topic whose readers or responders get the command's content; nil if the command has no content.
+    var destination: TopicName? {
+        switch self {
+        case .request(let ask): ask.topic
+        case .setPresence(let name, _), .typing(let name, _, _): name
+        default: message?.topic
+        }
+    }
+
     /// The message that the command publishes. If the command opens a consumer, this is the consumer's *will*: the
     /// message to publish if the client disconnects unexpectedly.
     var message: Publish? {

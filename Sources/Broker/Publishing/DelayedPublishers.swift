@@ -14,8 +14,24 @@ package struct DelayedPublishers {
 
     private struct Deletion {
         let time: MonotonicTime
-        /// Nil if topics of several owners had this name.
-        let owner: NameHash?
+        /// Nil if no new topic is safe, because single rows were private, or a wider topic had this name too.
+        let readers: Readers?
+    }
+
+    /// Who could read a deleted topic.
+    private struct Readers {
+        private let owner: NameHash
+        private let groups: Int
+        private let permission: PermissionMask
+
+        init(of topic: TopicDefinition) {
+            (owner, groups, permission) = (NameHash(of: topic.owner), topic.groups.hashValue, topic.settings.permission)
+        }
+
+        func include(_ other: Readers) -> Bool {
+            owner == other.owner && permission.covers(other.permission)
+                && (groups == other.groups || !other.permission.group.contains(.read))
+        }
     }
 
     private var delays: [ConnectionID: (start: MonotonicTime, end: MonotonicTime)] = [:]
@@ -40,16 +56,17 @@ package struct DelayedPublishers {
         if startOfDelay(of: connection, at: now) != nil { publishWaited(on: connection, at: now) }
     }
 
-    package mutating func topicDeleted(_ topic: TopicDefinition, at now: MonotonicTime) {
+    package mutating func topicDeleted(_ topic: TopicDefinition, hasPrivateRows: Bool = false, at now: MonotonicTime) {
         removeExpired(at: now)
-        guard !delays.isEmpty, topic.settings.permission.isPrivate else { return }
-        let (owner, earlier) = (NameHash(of: topic.owner), deletions[topic.name])
+        guard !delays.isEmpty, hasPrivateRows || topic.settings.permission.isPrivate else { return }
+        let (readers, earlier) = (Readers(of: topic), deletions[topic.name])
         guard earlier != nil || deletions.count < Self.deletionLimit else { return lastOverflow = now }
-        deletions[topic.name] = Deletion(time: now, owner: earlier == nil || earlier?.owner == owner ? owner : nil)
+        let isWithinEarlier = earlier == nil || earlier?.readers?.include(readers) == true
+        deletions[topic.name] = Deletion(time: now, readers: isWithinEarlier && !hasPrivateRows ? readers : nil)
     }
 
     /// Whether a message may have been sent to a private topic that was deleted during the connection's delay. Such a
-    /// message may go only to a new private topic of the same owner.
+    /// message may go only to a new topic that has the same owner, and grants no further rights.
     ///
     /// - Parameters:
     ///   - current: the topic that has the name now; nil if there is none.
@@ -63,7 +80,7 @@ package struct DelayedPublishers {
         if wasDeleted, let lastOverflow, lastOverflow >= start { return true }
         guard let deletion = deletions[name], deletion.time >= start else { return false }
         guard let current else { return true }
-        return !current.settings.permission.isPrivate || NameHash(of: current.owner) != deletion.owner
+        return deletion.readers?.include(Readers(of: current)) != true
     }
 
     private func startOfDelay(of connection: ConnectionID, at now: MonotonicTime) -> MonotonicTime? {

@@ -61,21 +61,6 @@ final class Publisher {
     /// row failed, a later update without `readers` would create a public row.
     func mustWaitForRowDeletions(in table: TopicName) -> Bool { rowDeletions.isFull(for: table) }
 
-    /// Returns a refusal if a message may be meant for a deleted private topic. See ``DelayedPublishers``.
-    func refusalOfDelayed(_ publish: Command.Publish, from connection: ConnectionID, at now: Now) -> Refusal? {
-        guard context.delayedPublishers.hasDeletions else { return nil }
-        let current = context.topics[publish.topic]?.definition
-        let age: Duration = current.map { now.wall - $0.created.wall } ?? .zero
-        let wasDeleted = age < DelayedPublishers.deletionLifetime && context.deletedGeneration(of: publish.topic) > 0
-        let mustRefuse = context.delayedPublishers.mustRefuse(
-            publish.topic, from: connection, current: current, wasDeleted: wasDeleted, at: now.monotonic)
-        guard mustRefuse else { return nil }
-        context.delayedPublishers.extendDelay(of: connection, at: now.monotonic)
-        return .invalidMessage(
-            "topic \"\(publish.topic)\" was deleted while this connection's messages were waiting: "
-                + "check its permissions, then reconnect")
-    }
-
     private func renewCredit(_ batch: inout PublishBatch, _ turn: inout Turn) -> Bool {
         guard !context.ledger.hasWriteBacklog else { return false }
         // One request can publish to many topics, so the batch itself can become a backlog.
@@ -153,7 +138,9 @@ final class Publisher {
         let heldBytes = row == nil ? 0 : draft.memorySize + entry.reference.pendingBytes
         let hasRoom = row == nil || rowDeletions.hasRoom(for: draft, heldBytes: heldBytes)
         if let refusal = hasRoom ? retained.retain(draft) : .rateLimited { return batch.refuse(entry, refusal) }
-        let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
+        // The sequencer refuses a deletion without the right. It must not first take a place in the queue, and a read.
+        let waitsForRow =
+            row.map { draft.endsRow ? $0.rights.contains(.delete) : rowDeletions.isBlocking(publish.topic) } ?? false
         if waitsForRow || entry.acknowledgement.waits { context.sessions[sessionIndex].deferReply() }
         if waitsForRow {
             entry.heldBytes = heldBytes

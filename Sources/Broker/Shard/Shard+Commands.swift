@@ -45,15 +45,10 @@ extension Shard {
                 mustWait =
                     publisher.mustWait(publish, sessionIndex, &publishes, &turn)
                     || (mayStopEarly && publisher.mustWaitForRowDeletions(in: publish.topic))
-                if let refusal = publisher.refusalOfDelayed(publish, from: connection, at: now) {
-                    count += 1
-                    chargeRequest(of: connection, &turn)
-                    publisher.sequence(&publishes, &turn)
-                    turn.refuse(refusal, connection, requests[index].request.reference)
-                    continue
-                }
                 // A publish needs no preparation if its topic is known and there is no delivery backlog.
-                if !mustWait, !deliverer.isBehind, let topic = context.topics.indexWithoutCopying(of: publish.topic) {
+                if !mustWait, !deliverer.isBehind, !context.delayedPublishers.hasDeletions,
+                    let topic = context.topics.indexWithoutCopying(of: publish.topic)
+                {
                     count += 1
                     chargeRequest(of: connection, &turn)
                     publisher.stage(
@@ -67,6 +62,13 @@ extension Shard {
                 publisher.sequence(&publishes, &turn)
             }
             let request = requests[index].request
+            if let refusal = gate.refusalOfDelayed(command, sessionIndex, at: now) {
+                count += 1
+                chargeRequest(of: connection, &turn)
+                publisher.sequence(&publishes, &turn)
+                turn.refuse(refusal, connection, request.reference)
+                continue
+            }
             if mustWait || !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
                 if mustWait { context.delayedPublishers.publishWaited(on: connection, at: turn.now.monotonic) }
                 if mayStopEarly { break }

@@ -142,8 +142,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, acknowledger: acknowledger, monitoring: monitoring, retained: retained,
             rowDeletions: rowDeletions, presence: presence, validator: validator, deliverer: deliverer)
         gate = CommandGate(
-            context: context, topicHandler: topicHandler, validator: validator, deliverer: deliverer,
-            rowDeletions: rowDeletions)
+            context: context, authorizer: authorizer, topicHandler: topicHandler, validator: validator,
+            deliverer: deliverer, rowDeletions: rowDeletions)
         topicWorker = TopicWorker(
             context: context, topicWork: topicWork, authorizer: authorizer, reads: reads, feeds: feeds,
             catchUp: catchUp, presence: presence, subscriptionLifecycle: subscriptionLifecycle, deliverer: deliverer)

@@ -31,7 +31,8 @@ final class TopicUpdater {
             return change(to: after, &turn)
         }
         if let known {
-            context.delayedPublishers.topicDeleted(known, at: turn.now.monotonic)
+            let hasPrivateRows = context.topics[known.name]?.isRestricted == true
+            context.delayedPublishers.topicDeleted(known, hasPrivateRows: hasPrivateRows, at: turn.now.monotonic)
             end(transition.name, &turn)
         }
         if let after = transition.after { create(after, heads: transition.heads, &turn) }

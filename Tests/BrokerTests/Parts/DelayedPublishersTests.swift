@@ -36,6 +36,19 @@ final class DelayedPublishersTests {
         #expect(refusals == [true, true, true, false])
     }
 
+    @Test("may not follow a deleted topic to one that a group can read")
+    func widerSuccessor() {
+        delete(definition())
+        #expect(isRefused(by: definition("vault", PermissionMask(guest: [], owner: .all, group: .read))))
+    }
+
+    @Test("may not follow a deleted table with private rows, whose readers are forgotten")
+    func privateRows() {
+        let table = definition("vault", .standard)
+        publishers.topicDeleted(table, hasPrivateRows: true, at: .after(.seconds(2)))
+        #expect(isRefused(by: table))
+    }
+
     @Test("stays protected if another user creates and deletes the topic too")
     func secondDeletion() {
         for owner in ["ann", "eve", "eve"] { delete(definition(of: owner)) }
