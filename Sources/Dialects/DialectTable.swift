@@ -40,12 +40,18 @@ package struct ConversationContext: Sendable {
         set { shared.value.centrifugo = newValue }
     }
 
-    /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
+    /// The default of `collectedBytes`: 16 MiB.
+    package static let defaultCollectedBytes = 16 << 20
+
+    /// - Parameters:
+    ///   - limits: the limits to announce to clients; `nil` to announce none.
+    ///   - collectedBytes: how many bytes of results a connection may collect, in order to send them as one response.
     package init(
         node: String, cluster: String, limits: SessionLimits? = nil, mqtt: MQTTSettings = MQTTSettings(),
-        clock: @escaping @Sendable () -> WallTime
+        collectedBytes: Int = defaultCollectedBytes, clock: @escaping @Sendable () -> WallTime
     ) {
-        self.node = Node(name: node, cluster: cluster, limits: limits, mqtt: mqtt, started: clock())
+        self.node = Node(
+            name: node, cluster: cluster, limits: limits, mqtt: mqtt, collectedBytes: collectedBytes, started: clock())
         shared = Boxed(Shared(clock: clock))
     }
 
@@ -56,16 +62,21 @@ package struct ConversationContext: Sendable {
         package let cluster: String
         let limits: SessionLimits?
         let mqtt: MQTTSettings
+        let collectedBytes: Int
         /// When the node began to serve clients.
         let started: WallTime
         /// How the node describes itself to each client of `/live`. It is encoded only once.
         let liveFields: [UInt8]
 
-        init(name: String, cluster: String, limits: SessionLimits?, mqtt: MQTTSettings, started: WallTime) {
+        init(
+            name: String, cluster: String, limits: SessionLimits?, mqtt: MQTTSettings, collectedBytes: Int,
+            started: WallTime
+        ) {
             self.name = name
             self.cluster = cluster
             self.limits = limits
             self.mqtt = mqtt
+            self.collectedBytes = collectedBytes
             self.started = started
             liveFields = LiveNotices.fields(ofNode: name, cluster: cluster, limits: limits)
         }

@@ -11,7 +11,7 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import evicted
 from live import Refused, live
-from test_floods import send_together
+from test_floods import frames, send_together
 from test_sql_workers import live_query, one_node, worker_of
 from tokens import PASSWORD, auth_flags, login_flags, token
 from wire import Wire, masked
@@ -85,13 +85,13 @@ def test_rows_cannot_fill_the_memory(node):
 def test_old_versions_of_rows_cannot_fill_the_memory(node):
     tables = [f"table-{number}" for number in range(BATCH)]
     request = json.dumps({"id": 1, "method": "publish", "attributes": {"topicName": "%s", "key": "k", "message": 1}})
-    frames = b"".join(masked(0x81, (request % name).encode()) for name in tables)
+    writes = b"".join(masked(0x81, (request % name).encode()) for name in tables)
     with closing(Wire(node, token=EVE)) as wire:
         for name in tables:
             wire.say("create-topic", id="create", topicName=name, kind="table")
             wire.answer("create")
         for _ in range(800):
-            wire.socket.sendall(frames)
+            wire.socket.sendall(writes)
             reply_count = 0
             while reply_count < BATCH:
                 reply_count += len(wire.receive())
@@ -185,6 +185,21 @@ def test_the_size_of_log_files_depends_on_the_memory(node):
         for _ in range(20):
             eve.publish("eve", "x" * 1_000_000, ack="stored")
     assert max(file.stat().st_size for file in node.data.glob("log-*.roost")) <= MEMORY // 8
+
+
+def test_the_size_of_collected_responses_depends_on_the_memory(node):
+    with live(node, EVE) as eve:
+        eve.create("eve")
+        for _ in range(10):
+            eve.publish("eve", "x" * 1_000_000, ack="stored")
+        reads = [{"id": 1, "method": "history", "attributes": {"topicName": "eve", "limit": 1}}] * 10
+        assert sum(response["ok"] for response in eve.ask("batch", messages=reads)) == 8
+    fields = " ".join(f'a{number}: history(topic: "eve", last: 1) {{ messages {{ data }} }}' for number in range(5))
+    _, answer = node.call("POST", "/graphql", {"query": f"{{ {fields} }}"}, token=EVE)
+    assert f"larger than {4 * MEBIBYTE} bytes" in answer["errors"][0]["message"]
+    with closing(Wire(node, "/api/v1/stream", token=EVE)) as wire:
+        send_together(wire, [{"type": "query", "id": "1", "payload": {"sql": "SELECT _value FROM eve"}}])
+        assert "larger than 8 MiB" in json.dumps(next(frame for frame in frames(wire) if frame.get("id") == "1"))[:999]
 
 
 def test_the_number_of_pusher_channels_depends_on_the_memory(tmp_path):

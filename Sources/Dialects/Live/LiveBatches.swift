@@ -10,9 +10,6 @@ struct LiveBatches {
     static let responseLimit = 10_000
     /// The maximum number of incomplete batches per connection.
     static let openLimit = 64
-    /// The maximum total size of a connection's buffered responses, in bytes. Responses are buffered until every
-    /// request in their batch has been answered.
-    static let byteLimit = 16 << 20
 
     private var batches: [UInt32: Batch] = [:]
     /// Maps a request's number to its batch and its index in that batch.
@@ -37,7 +34,7 @@ struct LiveBatches {
         /// The approximate memory of the batch. With many small responses, it is several times `bytes`.
         var heldBytes: Int
         var bytes = 0
-        /// The error that replaces each response beyond ``LiveBatches/byteLimit``. They all share this one copy.
+        /// The error that replaces each response beyond the limit on bytes. They all share this one copy.
         var replacement: [UInt8]?
     }
 
@@ -56,7 +53,7 @@ struct LiveBatches {
     }
 
     /// Registers a batch of requests, and returns an id for each request. When a request gets a reply, pass the
-    /// request's id to ``addResponse(_:to:)``.
+    /// request's id to ``addResponse(_:to:byteLimit:)``.
     ///
     /// - Parameter replies: for each request, the number of replies to expect.
     mutating func register(_ reference: RequestReference, replies: [Int]) -> [UInt32] {
@@ -74,13 +71,15 @@ struct LiveBatches {
     }
 
     /// Stores a response. Returns the response to the whole batch if no more responses are outstanding.
-    mutating func addResponse(_ text: [UInt8], to request: UInt32) -> [UInt8]? {
+    ///
+    /// - Parameter byteLimit: the maximum total size of the responses in all incomplete batches.
+    mutating func addResponse(_ text: [UInt8], to request: UInt32, byteLimit: Int) -> [UInt8]? {
         guard let (number, index) = requests[request], var batch = batches.removeValue(forKey: number) else {
             return nil
         }
         var response = text
-        if bytes + text.count > Self.byteLimit {
-            response = batch.replacement ?? LiveReplies.refusal(Self.tooMuch, to: batch.reference)
+        if bytes + text.count > byteLimit {
+            response = batch.replacement ?? LiveReplies.refusal(Self.tooMuch(byteLimit), to: batch.reference)
             batch.replacement = response
         } else {
             batch.heldBytes += text.capacity
@@ -99,12 +98,17 @@ struct LiveBatches {
         if batches.isEmpty { requests = [:] }
         return LiveReplies.success(batch.reference) { writer in
             writer.beginArray()
-            for response in batch.responses.joined() { writer.raw(response) }
+            // Free each response once it is copied, because together they can take 16 MiB.
+            for index in batch.responses.indices {
+                for response in exchange(&batch.responses[index], with: []) { writer.raw(response) }
+            }
             writer.endArray()
         }
     }
 
-    private static let tooMuch = Refusal.internal(
-        "the responses of batches exceed \(byteLimit >> 20) MiB: the request was executed, but its response is left out"
-    )
+    private static func tooMuch(_ byteLimit: Int) -> Refusal {
+        .internal(
+            "the responses of batches exceed \(byteLimit >> 20) MiB: "
+                + "the request was executed, but its response is left out")
+    }
 }

@@ -141,7 +141,7 @@ package final class LiveConversation: TranslatingDialect {
         // through history.
         let text = LiveReplies.text(reply, to: reference, variant == .compact ? .plain : variant)
         guard let number = reference.batch, reply.isLast else { return text }
-        return batches.addResponse(text, to: number)
+        return batches.addResponse(text, to: number, byteLimit: node.collectedBytes)
     }
 
     package func encode(_ notice: Notice) -> [UInt8]? {

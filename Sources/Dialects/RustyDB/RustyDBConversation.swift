@@ -34,13 +34,14 @@ package final class RustyDBConversation: Dialect {
 
     private let replies: RustyDBReplies
     private var subscriptions = RustyDBSubscriptions()
-    private var queries = RustyDBQueries()
+    private var queries: RustyDBQueries
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
     private let presubscription: Presubscription
 
     package init(_ context: ConversationContext, follows presubscription: Presubscription = .nothing) {
         replies = RustyDBReplies(clock: context.clock)
+        queries = RustyDBQueries(byteLimit: context.node.collectedBytes)
         self.presubscription = presubscription
     }
 

@@ -8,13 +8,15 @@ struct RustyDBQueries {
     static let batchLimit = 100
     /// The maximum number of running queries per conversation.
     static let limit = 100
-    /// The maximum total size of the results that a conversation buffers: 16 MiB. Streaming queries buffer nothing.
-    static let byteLimit = 16 << 20
 
+    /// The maximum total size of the results that a conversation buffers. Streaming queries buffer nothing.
+    private let byteLimit: Int
     private var queries: [UInt32: Pending] = [:]
     private var batches: [UInt32: Batch] = [:]
     private(set) var bufferedBytes = 0
     private var lastNumber: UInt32 = 0
+
+    init(byteLimit: Int) { self.byteLimit = byteLimit }
 
     private struct Pending {
         let id: [UInt8]?
@@ -115,8 +117,8 @@ struct RustyDBQueries {
             let payload = Self.payload(chunk, rows, hasMore: chunk.end == nil)
             return .payloads([(payload, false)], id: id)
         }
-        guard bufferedBytes + rows.bytes.count <= Self.byteLimit else {
-            return end(number, Self.tooLarge, isError: true)
+        guard bufferedBytes + rows.bytes.count <= byteLimit else {
+            return end(number, tooLarge, isError: true)
         }
         bufferedBytes += queries[number]?.rows.append(rows) ?? 0
         guard chunk.end != nil, let all = queries[number]?.rows else { return .wait }
@@ -133,7 +135,7 @@ struct RustyDBQueries {
         bufferedBytes -= query.rows.bytes.count
         guard let (batch, index) = query.batch else { return .payloads([(payload, isError)], id: query.id) }
         // Column names and errors count too, so even a payload without rows may not fit.
-        let kept = bufferedBytes + payload.count <= Self.byteLimit ? payload : Self.tooLarge
+        let kept = bufferedBytes + payload.count <= byteLimit ? payload : tooLarge
         batches[batch]?.results[index] = kept
         batches[batch]?.bytes += kept.count
         bufferedBytes += kept.count
@@ -165,8 +167,8 @@ struct RustyDBQueries {
     }
 
     /// The payload that replaces a result if it exceeds ``byteLimit``.
-    private static var tooLarge: [UInt8] {
-        failure(.queryWrong("the result is larger than \(byteLimit >> 20) MiB; set \"streaming\": true"))
+    private var tooLarge: [UInt8] {
+        Self.failure(.queryWrong("the result is larger than \(byteLimit >> 20) MiB; set \"streaming\": true"))
     }
 
     private static func failure(_ refusal: Refusal) -> [UInt8] {

@@ -81,6 +81,8 @@ package struct MemoryShares {
     package let countedTopics: Int
     /// The size of a log file: ``LogSettings/segmentBytes``.
     package let segmentBytes: Int
+    /// The memory for the results that one connection collects: ``FrontSettings/collectedBytes``.
+    package let collectedBytes: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -126,6 +128,9 @@ package struct MemoryShares {
         joinedGroups = max(bytes / loops / Self.bytesPerJoinedGroup, 256)
         peerOrderBytes = bytes / 16
         countedTopics = min(ShardSettings().presence.countedTopics, bytes / Self.bytesPerCountedTopic)
+        // A response is built and framed in one step, which briefly takes about three times its size. Use whole MiB,
+        // because errors name the limit in that unit.
+        collectedBytes = max(bytes / 16 / (1 << 20), 4) << 20
         // Queries run in processes of their own, so they use what a container has beyond `bytes`: by default, a third
         // more. Allow at least 16 MiB, so that a query can handle the largest messages.
         queryBytes = min(QuerySettings().memoryPerUser, max(bytes / 8, 16 << 20))

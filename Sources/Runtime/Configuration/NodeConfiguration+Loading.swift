@@ -76,7 +76,12 @@ extension FrontSettings {
         requestsPerSecond = limits.requestsPerSecond
         requestBurst = limits.requestBurst
         memoryLimit = limits.memoryBytes
-        if let shares = configuration.memoryShares { queueBytes = shares.loopQueueBytes }
+        if let shares = configuration.memoryShares {
+            queueBytes = shares.loopQueueBytes
+            // A response must have room for the largest message, even if its encoding doubles its size.
+            collectedBytes = min(collectedBytes, max(shares.collectedBytes, 4 * limits.messageBytes))
+            graphQL.resultBytes = collectedBytes / 2
+        }
         output.socketBytes = configuration.memoryShares?.socketBytes
         output.lingeringBytes = configuration.memoryShares?.lingeringBytes ?? .max
         output.highWatermark = limits.outboundBytes

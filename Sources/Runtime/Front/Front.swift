@@ -69,7 +69,8 @@ package struct Front: Sendable {
         let limits = SessionLimits(
             messageBytes: shardSettings.messageBytes, subscriptions: shardSettings.connections.subscriptions)
         var conversation = ConversationContext(
-            node: identity.name, cluster: identity.cluster, limits: limits, mqtt: settings.mqtt
+            node: identity.name, cluster: identity.cluster, limits: limits, mqtt: settings.mqtt,
+            collectedBytes: settings.collectedBytes
         ) {
             settings.clock().wall
         }

@@ -34,6 +34,8 @@ package struct FrontSettings: Sendable {
     package var centrifugo = CentrifugoConfiguration()
     /// The applications that Pusher clients can use. Default none.
     package var pusherApps: [PusherApp] = []
+    /// How many bytes of results a connection may collect for batches and unstreamed queries. Default 16 MiB.
+    package var collectedBytes = ConversationContext.defaultCollectedBytes
     /// Limits of a GraphQL request.
     package var graphQL = GraphQLLimits()
     /// Whether the endpoints for conformance tests are enabled. Default false.
