@@ -39,7 +39,7 @@ struct QueryEndpoint {
             var text = QueryText()
             var reply: Reply? = first
             while let next = reply {
-                try await writer.write(ByteBuffer(bytes: text.write(next)))
+                try await writer.write(text.write(next))
                 if next.isLast { break }
                 call.more()
                 reply = await call.next()
@@ -57,11 +57,11 @@ private struct QueryText {
     private var hasWrittenColumns = false
     private(set) var isComplete = false
 
-    mutating func write(_ reply: Reply) -> [UInt8] {
+    mutating func write(_ reply: Reply) -> ByteBuffer {
         switch reply {
         case .rows(let chunk): return rows(chunk)
-        case .refused(let refusal): return end(refusal: refusal)
-        default: return end(refusal: .internal("the broker sent an unexpected reply"))
+        case .refused(let refusal): return ByteBuffer(bytes: end(refusal: refusal))
+        default: return ByteBuffer(bytes: end(refusal: .internal("the broker sent an unexpected reply")))
         }
     }
 
@@ -70,31 +70,35 @@ private struct QueryText {
         end(refusal: .internal("the query ended before its result was complete"))
     }
 
-    private mutating func rows(_ chunk: QueryChunk) -> [UInt8] {
-        var bytes: [UInt8] = []
+    private mutating func rows(_ chunk: QueryChunk) -> ByteBuffer {
+        var buffer = ByteBuffer()
         if !hasWrittenColumns {
             hasWrittenColumns = true
             var columns = JSONWriter()
             columns.beginArray()
             for column in chunk.columns { columns.string(column.name) }
             columns.endArray()
-            bytes += Array(#"{"data":{"columns":"#.utf8) + columns.bytes + Array(#","rows":["#.utf8)
+            buffer.writeString(#"{"data":{"columns":"#)
+            buffer.writeBytes(columns.bytes)
+            buffer.writeString(#","rows":["#)
         }
         for row in chunk.rows {
-            if count > 0 { bytes.append(UInt8(ascii: ",")) }
+            if count > 0 { buffer.writeInteger(UInt8(ascii: ",")) }
             count += 1
             var writer = JSONWriter()
             writer.beginArray()
             for value in row.values { writer.value(value) }
             writer.endArray()
-            bytes += writer.bytes
+            buffer.writeBytes(writer.bytes)
         }
-        guard let end = chunk.end else { return bytes }
+        guard let end = chunk.end else { return buffer }
         isComplete = true
         var limit = JSONWriter()
         if case .limit(let met) = end { limit.string(met.sentence) } else { limit.null() }
-        return bytes + Array("],\"row_count\":\(count),\"limit\":".utf8) + limit.bytes
-            + Array("},\"success\":true}".utf8)
+        buffer.writeString("],\"row_count\":\(count),\"limit\":")
+        buffer.writeBytes(limit.bytes)
+        buffer.writeString("},\"success\":true}")
+        return buffer
     }
 
     private mutating func end(refusal: Refusal) -> [UInt8] {

@@ -33,6 +33,10 @@ extension FrontLoop {
     private static let smallInputBytes = 4_096
     /// In a critical shortage, a delivery that cannot be sent yet must keep fewer bytes than this.
     private static let smallDeliveryBytes = 1_024
+    /// Above the memory limit, a response of this size is built only if its copies fit below the critical level.
+    private static let largeResponseBytes = 1 << 20
+    /// Building and framing a response briefly takes about this many times its size.
+    private static let copiesPerResponse = 3
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
@@ -179,20 +183,36 @@ extension FrontLoop {
     @inline(__always)
     func checkingMemory(for reply: Reply, to client: ClientConnection, _ send: () -> Void) {
         let byteCount = reply.resultBytes
-        guard byteCount >= Self.smallDeliveryBytes, !hasMemory(for: byteCount) else { return send() }
+        guard byteCount >= Self.smallDeliveryBytes, isAboveMemoryLimit(afterBuffering: byteCount) || mustAvoidCopies()
+        else { return send() }
+        guard !client.isEvicted else { return }
+        guard client.stage == .open, let connection = client.connection else { return send() }
         let heldBefore = client.dialect.heldBytes
+        // This reply may complete a response that contains everything that the protocol has kept.
+        if heldBefore >= Self.largeResponseBytes, !hasMemory(for: Self.copiesPerResponse * heldBefore) {
+            return evictSoon(connection)
+        }
+        let isCritical = !hasMemory(for: 0)
         send()
-        guard client.stage == .open, let connection = client.connection else { return }
+        guard isCritical, client.stage == .open else { return }
         if client.dialect.heldBytes - heldBefore >= Self.smallDeliveryBytes { evictSoon(connection) }
     }
 
     /// Replaces the result of a read with a refusal if the node has no memory for it. An HTTP call keeps all its
     /// results until the last one has arrived, which is too late for the ``HandlerGuard``'s own check.
     func limiting(_ reply: Reply, for call: HTTPCall) -> Reply {
+        if case .rows(let chunk) = reply { return canAffordEncoding(chunk) ? reply : HandlerGuard.refusal }
         let byteCount = reply.resultBytes
         guard byteCount > 0, isAboveMemoryLimit(afterBuffering: byteCount) else { return reply }
         let isAllowed = HandlerGuard(limit: settings.memoryLimit).allows(call.resultBytes + byteCount)
         return isAllowed ? reply : HandlerGuard.refusal
+    }
+
+    /// Whether a handler may encode a part of a query's result. As JSON, a row can have six times its size.
+    private func canAffordEncoding(_ chunk: QueryChunk) -> Bool {
+        guard isAboveMemoryLimit(afterBuffering: chunk.waitingBytes) else { return true }
+        let byteCount: Int = chunk.rows.reduce(0) { $0 + $1.sizeInChunk }
+        return byteCount < Self.largeResponseBytes || hasMemory(for: Self.copiesPerResponse * byteCount)
     }
 
     /// Counts bytes toward the next measurement, and returns whether the node was above its limit at the last one.
