@@ -1,13 +1,14 @@
 """A write that has to wait must not become visible to the wrong readers."""
 
 import itertools
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 import mqtt
-from cluster import Cluster
+from cluster import Cluster, eventually
 from live import LIMIT, live
 from node_threads import control_thread, frozen, named_threads
 from test_floods import frames, send_together
@@ -60,6 +61,20 @@ def test_opening_a_table_does_not_overtake_the_deletion_of_a_row(node):
         assert eve.event()["key"] == "new"
 
 
+def test_a_deletion_and_an_opening_stay_in_order_if_their_connection_ends(node):
+    with live(node, ANN) as ann, live(node, EVE) as eve, closing(Wire(node, token=ANN)) as wire:
+        ann.create("vault", kind="table", permission=OWNER_ONLY)
+        ann.publish("vault", {"pin": "secret"}, key="old", ack="stored")
+        eve.subscribe("#")
+        deletion, write = request("publish", key="old", message=None), request("publish", key="new", message={"pin": 1})
+        with frozen(named_threads(node, "roost-log")[0], is_loop=False):
+            send_together(wire, [deletion, request("set-topic", permission=OWNER_ONLY | GUESTS_READ), write])
+            wire.socket.shutdown(socket.SHUT_WR)
+            ann.ask("get-topic-permission", topicName="vault")
+        assert eve.event()["key"] == "new"
+        eventually("the session has ended", lambda: node.metric("roost_connections") == 2)
+
+
 def test_a_flood_of_deletions_does_not_make_the_writes_of_other_users_fail(node):
     with live(node, ANN) as ann, ExitStack() as stack:
         ann.create("vault", kind="table", permission=ALL_RIGHTS)
@@ -86,11 +101,14 @@ def test_a_deletion_without_the_right_takes_no_place_in_the_queue(node):
             assert [each["code"] for each in refusals(eve, 1)] == ["PERMISSION_DENIED"]
 
 
-def test_waiting_rows_and_presence_do_not_go_to_the_successor_of_a_table(node):
+def test_waiting_content_does_not_go_to_the_successor_of_a_table_with_private_rows(node):
+    will = {"topicName": "vault", "message": "secret"}
     later = [
         request("publish", key="pin", message={"pin": "secret"}),
         request("subscribe", presence=True),
         request("set-presence", state="secret"),
+        request("request", message="secret"),
+        {"id": 1, "method": "open-consumer", "attributes": {"consumer": "phone", "will": will}},
     ]
     bulk = [request("publish", topicName="bulk", message="x" * 1_000_000, ack="accepted")] * 50
     with live(node, ANN) as ann, live(node, EVE) as eve, ThreadPoolExecutor(1) as pool:
@@ -101,7 +119,8 @@ def test_waiting_rows_and_presence_do_not_go_to_the_successor_of_a_table(node):
                 ann.ask("destroy-topic", topicName="vault")
                 eve.create("vault")
             refused = refusals(writer, len(bulk + later))
-    assert [each["method"] for each in refused if "was deleted" in each["error"]] == ["publish", "set-presence"]
+    methods = [each["method"] for each in refused if "was deleted" in each["error"]]
+    assert methods == ["publish", "set-presence", "request", "open-consumer"]
 
 
 @pytest.mark.parametrize("is_name_taken", [False, True], ids=["created on first use", "created by another user"])
