@@ -14,7 +14,7 @@ package struct DelayedPublishers {
 
     private struct Deletion {
         let time: MonotonicTime
-        /// Nil if no new topic is safe, because single rows were private, or a wider topic had this name too.
+        /// Nil if no new topic is safe: the table had private rows, or the name was reused with other readers.
         let readers: Readers?
     }
 

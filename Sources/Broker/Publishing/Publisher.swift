@@ -138,7 +138,7 @@ final class Publisher {
         let heldBytes = row == nil ? 0 : draft.memorySize + entry.reference.pendingBytes
         let hasRoom = row == nil || rowDeletions.hasRoom(for: draft, heldBytes: heldBytes)
         if let refusal = hasRoom ? retained.retain(draft) : .rateLimited { return batch.refuse(entry, refusal) }
-        // The sequencer refuses a deletion without the right. It must not first take a place in the queue, and a read.
+        // If the client may not delete rows, skip the queue and the read: the sequencer will refuse the deletion.
         let waitsForRow =
             row.map { draft.endsRow ? $0.rights.contains(.delete) : rowDeletions.isBlocking(publish.topic) } ?? false
         if waitsForRow || entry.acknowledgement.waits { context.sessions[sessionIndex].deferReply() }

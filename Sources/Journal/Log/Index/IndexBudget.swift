@@ -16,7 +16,7 @@ package enum IndexShortage: Equatable, Sendable {
     ///
     /// An owner who uses at least 5% of the limit is blocked at once. Once the streams are 25% over the limit, this
     /// threshold halves in eight steps. At 50% over the limit, everybody is blocked. A user can fill the topics of
-    /// other owners too, but needs hundreds of them to take all these steps.
+    /// other owners too, but each of them can grow only until it is measured above the threshold.
     ///
     /// Tables cannot lower the threshold, because nothing here stops them. Neither can the largest owner alone, whose
     /// records may come from a node with more memory.

@@ -177,7 +177,8 @@ extension FrontLoop {
     }
 
     /// Calls `send`, which passes `reply` to a client. In a critical shortage, evicts the client if its protocol keeps
-    /// the reply's data for later, for example until a subscription is confirmed.
+    /// the reply's data for later, for example until a subscription is confirmed. If the results that the protocol has
+    /// already kept are too large for a response, evicts the client without calling `send`.
     ///
     /// The ``HeapMeter`` does not see this memory, because other threads allocate pages and presence lists.
     @inline(__always)
