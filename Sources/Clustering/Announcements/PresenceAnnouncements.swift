@@ -31,6 +31,9 @@ package struct PresenceAnnouncements {
     private static let checkLimit = 1_024
     /// How many stale entries of a peer are removed in one step.
     package static let removalsPerRound = 2_048
+    /// How many stale responders and group members are removed in one step. They go first and faster than other
+    /// entries, because the event loops keep sending them messages until then.
+    package static let receiversPerRound = 8_192
 
     /// - Parameter node: this node.
     package init(node: NodeID) { self.node = node }
@@ -121,22 +124,14 @@ package struct PresenceAnnouncements {
         let changes = peers[peer, default: PeerPresence()]
             .merge(entries, version: version, isFirst: isFirst, isLast: isLast)
         let shifts = applyOrHold(changes, of: peer, topics: topics)
-        return isLast ? shifts + startRemoval(of: peer) : shifts
+        return isLast ? shifts + removeStale(of: peer) : shifts
     }
 
     /// Starts to remove all clients of a peer, because the peer is dead or has restarted. If there are many,
     /// ``removeStale()`` removes the rest.
     package mutating func drop(_ peer: NodeID) -> [PresenceShift] {
         peers[peer]?.drop()
-        return startRemoval(of: peer)
-    }
-
-    /// Removes the first stale entries of a peer. Responders and group members cannot wait for a later round, because
-    /// the event loops would keep sending them messages.
-    private mutating func startRemoval(of peer: NodeID) -> [PresenceShift] {
-        let receivers: [PresenceKey] = peers[peer]?.unmarkStaleReceivers() ?? []
-        let shifts = apply(receivers.map { PresenceChange.remove($0) }, of: peer)
-        return shifts + removeStale(of: peer)
+        return removeStale(of: peer)
     }
 
     /// Whether ``removeStale()`` has work to do.
@@ -150,7 +145,8 @@ package struct PresenceAnnouncements {
     }
 
     private mutating func removeStale(of peer: NodeID) -> [PresenceShift] {
-        guard let keys = peers[peer]?.unmarkStale(count: Self.removalsPerRound) else { return [] }
+        guard var keys = peers[peer]?.unmarkStaleReceivers(count: Self.receiversPerRound) else { return [] }
+        if keys.count < Self.receiversPerRound { keys += peers[peer]?.unmarkStale(count: Self.removalsPerRound) ?? [] }
         // Remove the clients one by one, so that each reported change has the correct remaining count.
         let shifts = apply(keys.map { PresenceChange.remove($0) }, of: peer)
         if peers[peer]?.hasStale == true { stalePeers.insert(peer) } else { stalePeers.remove(peer) }

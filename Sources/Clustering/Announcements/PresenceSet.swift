@@ -101,8 +101,8 @@ struct LocalPresence {
 /// This node's copy of a peer's presence set.
 ///
 /// The set can have hundreds of thousands of entries, so it is not replaced or dropped in one step. New entries are
-/// applied as they arrive. Entries that the peer no longer has are marked as *stale*, and removed in rounds. The first
-/// round removes all stale responders and group members.
+/// applied as they arrive. Entries that the peer no longer has are marked as *stale*, and removed in rounds. Responders
+/// and group members go first.
 struct PeerPresence {
     /// The version of the peer's set that this node has. It is 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
@@ -111,6 +111,8 @@ struct PeerPresence {
     private var stale = PresenceSet()
     /// The rest of the topic whose stale entries are being removed.
     private var nextStale = Deque<PresenceKey>()
+    /// False once a search of `stale` has found the last responder or group member.
+    private var mayHaveStaleReceivers = false
     /// While the peer sends its whole set, the entries of `set` that it has not repeated yet; otherwise nil.
     private var unrepeated: PresenceSet?
     /// Presence entries that arrived too early, keyed by topic name. Each one depends on a change to its topic that
@@ -159,7 +161,10 @@ struct PeerPresence {
             let change = PresenceChange.set(key, entry)
             if key.scope.kind == .subscribers { counts.append(change) } else { others.append(change) }
         }
-        if isLast, let rest = unrepeated { (stale, nextStale, unrepeated, self.version) = (rest, [], nil, version) }
+        if isLast, let rest = unrepeated {
+            markStale(rest)
+            self.version = version
+        }
         // Subscriber counts come first, so that a topic is reported as occupied before its members join.
         return counts + others
     }
@@ -173,8 +178,13 @@ struct PeerPresence {
 
     /// Marks all entries as stale, and ignores changes until the peer sends its whole set again.
     mutating func drop() {
-        (version, stale, nextStale, unrepeated) = (0, set, [], nil)
+        version = 0
+        markStale(set)
         discardAllHeld()
+    }
+
+    private mutating func markStale(_ entries: PresenceSet) {
+        (stale, nextStale, unrepeated, mayHaveStaleReceivers) = (entries, [], nil, true)
     }
 
     /// Unmarks up to `count` stale entries, and returns their sorted keys. The caller must remove the entries.
@@ -188,9 +198,11 @@ struct PeerPresence {
         return keys.sorted()
     }
 
-    /// Like ``unmarkStale(count:)``, for all stale entries that the nodes route messages to.
-    mutating func unmarkStaleReceivers() -> [PresenceKey] {
-        let keys: [PresenceKey] = stale.entries(ofKinds: { $0.isReceiver }).map { $0.key }
+    /// Like ``unmarkStale(count:)``, for the stale entries that the nodes route messages to.
+    mutating func unmarkStaleReceivers(count: Int) -> [PresenceKey] {
+        guard mayHaveStaleReceivers else { return [] }
+        let keys: [PresenceKey] = stale.entries(ofKinds: { $0.isReceiver }).prefix(count).map { $0.key }
+        mayHaveStaleReceivers = keys.count == count
         for key in keys { _ = unmarkIfStale(key) }
         return keys.sorted()
     }

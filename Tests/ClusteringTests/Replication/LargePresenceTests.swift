@@ -100,6 +100,23 @@ struct LargePresenceTests {
         #expect(removed.contains(worker) && receiver.hasStale)
     }
 
+    @Test("loses very many responders in rounds too, before any member")
+    func manyReceivers() throws {
+        let limit: Int = PresenceAnnouncements.receiversPerRound
+        let responders: [PresenceKey] = try (0..<2 * limit).map { (number: Int) in
+            PresenceKey(.responder, in: try TopicName("jobs/\(number)"), connection: "worker")
+        }
+        var receiver = PresenceAnnouncements(node: NodeID(rawValue: 2))
+        for item in wholeSet((responders + keys).map { join($0) }) { _ = merge(item, into: &receiver) }
+        let first: [PresenceKey] = receiver.drop(peer).map(\.key)
+        let second: [PresenceKey] = receiver.removeStale().map(\.key)
+        #expect(first.count == limit)
+        #expect(Set(first + second) == Set(responders))
+        var memberCount = 0
+        while receiver.hasStale { memberCount += receiver.removeStale().count }
+        #expect(memberCount == Self.size)
+    }
+
     @Test("is not sent again while it is still on its way")
     func slowPeer() {
         var bench = bench()
