@@ -101,6 +101,21 @@ def test_a_deletion_without_the_right_takes_no_place_in_the_queue(node):
             assert [each["code"] for each in refusals(eve, 1)] == ["PERMISSION_DENIED"]
 
 
+@pytest.mark.parametrize("squatter_readers", [None, {"users": ["eve"]}], ids=["public row", "hidden row"])
+def test_an_update_is_not_public_if_somebody_made_the_private_write_before_it_fail(node, squatter_readers):
+    with live(node, EVE) as eve, closing(Wire(node, token=ANN)) as ann:
+        eve.create("vault", kind="table")
+        eve.publish("vault", 0, key="pin", readers=squatter_readers)
+        update = request("publish", key="pin", message="secret")
+        send_together(ann, [request("publish", key="pin", message=1, readers={"users": ["ann"]}), update])
+        assert len(refusals(ann, 2)) == 2
+        eve.publish("vault", None, key="pin")
+        send_together(ann, [update])
+        assert [each["code"] for each in refusals(ann, 1)] == ["INVALID_MESSAGE"]
+        send_together(ann, [request("publish", key="pin", message=1, readers={"users": ["ann"]}), update])
+        assert refusals(ann, 2) == []
+
+
 def test_waiting_content_does_not_go_to_the_successor_of_a_table_with_private_rows(node):
     will = {"topicName": "vault", "message": "secret"}
     later = [

@@ -11,6 +11,7 @@ struct RowHeads: Sendable {
     /// How much less each row weighs than its largest version. This still counts toward `limit`, because a peer may
     /// hold that version and lag behind the node that has replaced it. A restart clears the entries.
     private var shrinkage: [TopicGeneration: [ComposedKey: Int]] = [:]
+    private var refusedReaders = RefusedReaders()
     /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
     private(set) var count: Int
     /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
@@ -85,8 +86,28 @@ struct RowHeads: Sendable {
                 if Self.needsReaders(draft, after: known, displaced[table]?[key]) { return .failure(.rowNeedsReaders) }
             }
         }
+        if !isEnd {
+            switch wish.readers {
+            case .changed: refusedReaders.remove(draft, key: key)
+            case .kept: if refusedReaders.contains(draft, key: key) { return .failure(.readersWereRefused) }
+            }
+        }
         let isAsRead = isEnd && wish.former?.rank == known?.rank
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
+    }
+
+    /// Notes that a write was refused. If it would have restricted its row, the publisher must send readers again.
+    mutating func writeRefused(_ draft: Draft, in table: TopicGeneration) {
+        // A schedule sends the same readers in every run.
+        guard let wish = draft.row, case .changed(let wanted?) = wish.readers, wish.scheduleOwner == nil,
+            !draft.endsRow, let key = draft.key.map(ComposedKey.init)
+        else { return }
+        if let known = tables[table]?[key], !known.isDeleted, let readers = known.readers {
+            let isReader: Bool = wish.writer.map { readers.include($0) } ?? true
+            let removesNobody: Bool = wanted.union(readers) == wanted
+            if isReader, removesNobody { return }
+        }
+        refusedReaders.insert(draft, key: key)
     }
 
     /// Whether a write without readers could show its value to users whom the publisher does not expect.

@@ -123,7 +123,9 @@ package struct Sequencer: Sendable {
         // If the topic was deleted and created again, ignore the message ids that were used in the old topic.
         let known = key.flatMap { find($0, draft, at: time) }
             .flatMap { $0.partition.generation == topic.generation ? $0 : nil }
-        if let known, rows.changesReaders(draft, repeating: known) { return .failure(.duplicateChangesReaders) }
+        if let known, rows.changesReaders(draft, repeating: known) {
+            return refuse(draft, to: topic, because: .duplicateChangesReaders)
+        }
         if let known, known.partition.origin == origin || !draft.needsOwnRecord {
             return .success(known.asRepeat(sequence: known.sequence))
         }
@@ -131,14 +133,14 @@ package struct Sequencer: Sendable {
             return .success(known.asRepeat(sequence: duplicate))
         }
         // A duplicate is never refused, because its publisher must learn that the original was stored.
-        if known == nil, indexShortage.stops(topic) { return .failure(.indexFull) }
-        if known == nil, memoryPressure.stops(draft) { return .failure(.outOfMemory) }
+        if known == nil, indexShortage.stops(topic) { return refuse(draft, to: topic, because: .indexFull) }
+        if known == nil, memoryPressure.stops(draft) { return refuse(draft, to: topic, because: .outOfMemory) }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
             switch rows.version(of: draft, in: topicGeneration, repeating: known) {
-            case .failure(let refusal): return .failure(refusal)
+            case .failure(let refusal): return refuse(draft, to: topic, because: refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
         } else if case .changed(_?)? = draft.row?.readers {
@@ -167,6 +169,13 @@ package struct Sequencer: Sendable {
         let receipt = Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: false)
         if let key { recent.insert(key, receipt, written: time, arrival: time) }
         return .success(receipt)
+    }
+
+    private mutating func refuse(_ draft: Draft, to topic: TopicDefinition, because refusal: SequencerRefusal)
+        -> Result<Receipt, SequencerRefusal>
+    {
+        rows.writeRefused(draft, in: TopicGeneration(name: topic.name, generation: topic.generation))
+        return .failure(refusal)
     }
 
     /// Calls `restateSettings` for each topic whose settings decide who may read the messages of `entry`. That is the

@@ -14,6 +14,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowHiddenFromOwner
     /// The write has no readers, but somebody else has deleted or replaced the private row.
     case rowNeedsReaders
+    /// The write has no readers, and the publisher's last attempt to set the row's readers was refused.
+    case readersWereRefused
     /// The table requires readers, but neither the write nor this node's version of the row has any.
     case tableRequiresReaders
     /// The write has the message id and the value of the row's current version, but other readers.

@@ -14,6 +14,10 @@ extension Refusal {
         case .rowForbidden(let event): self = .permissionDenied(action: "\(event) the row", topic: topic.text)
         case .rowHiddenFromOwner:
             self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
+        case .readersWereRefused:
+            self = .invalidMessage(
+                "your last attempt to set this row's readers was refused: "
+                    + "send \"readers\" (null makes the row public)")
         case .rowNeedsReaders:
             self = .invalidMessage(
                 "this row was private, but another write has deleted it or changed its readers: "

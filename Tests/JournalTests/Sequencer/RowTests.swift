@@ -429,6 +429,19 @@ struct RowTests {
         #expect(replaced == .failure(.rowLimit(11)))
     }
 
+    @Test("asks a publisher whose private write was refused for readers, until it has sent some")
+    func refusedReaders() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 1), [])
+        let large = draft("a", "1", readers: readers(0..<100))
+        #expect(sequencer.publish(large, at: wall, into: &batch) == .failure(.rowLimit(1)))
+        #expect(sequencer.publish(draft("a", "2"), at: wall, into: &batch) == .failure(.readersWereRefused))
+        _ = try sequencer.publish(draft("a", "3", readers: .changed(nil), user: "eve"), at: wall, into: &batch).get()
+        _ = try sequencer.publish(draft("a", "4", user: "eve"), at: wall, into: &batch).get()
+        #expect(sequencer.publish(draft("a", "5"), at: wall, into: &batch) == .failure(.readersWereRefused))
+        _ = try sequencer.publish(draft("a", "6", readers: .changed(nil)), at: wall, into: &batch).get()
+        _ = try sequencer.publish(draft("a", "7"), at: wall, into: &batch).get()
+    }
+
     @Test("restricts a public row to a few readers at its limit, but not to many")
     func restrictionAtLimit() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 1), [])
