@@ -9,7 +9,7 @@ from cluster import LIMIT
 from crowd import address
 
 PUBACK, PUBREC, PUBREL, PUBCOMP, DISCONNECT = 0x40, 0x50, 0x62, 0x70, 0xE0
-PINGREQ, AUTH = 0xC0, 0xF0
+PINGREQ, PINGRESP, AUTH = 0xC0, 0xD0, 0xF0
 
 
 def sized(body):

@@ -1,6 +1,8 @@
 """A write that has to wait must not become visible to the wrong readers."""
 
+import http.client
 import itertools
+import json
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
@@ -151,5 +153,38 @@ def test_waiting_messages_do_not_go_to_the_successor_of_a_private_topic(node, is
                 eve.create("vault")
         assert int.from_bytes(device.expect(mqtt.PUBACK)[2:3]) >= 0x80
         if not is_name_taken:
+            eve.create("vault")
+        assert eve.history("vault") == []
+
+
+def test_a_message_that_waits_for_its_session_does_not_create_a_deleted_private_topic(node):
+    device = mqtt.Client(node, "phone", user="ann", password=ANN, clean=False, properties=mqtt.LASTING)
+    with live(node, ANN) as ann, live(node, EVE) as eve, device.socket:
+        ann.create("vault", permission=OWNER_ONLY)
+        # Without the log's thread, the session cannot be saved.
+        with frozen(named_threads(node, "roost-log")[0], is_loop=False):
+            device.send(device.packets.publish("vault", b"secret", 2), mqtt.packet(mqtt.PINGREQ))
+            device.expect(mqtt.PINGRESP)
+            with closing(Wire(node, token=ANN)) as owner:
+                send_together(owner, [request("destroy-topic"), {**request("get-topic-permission"), "id": "probe"}])
+                assert not next(frame for frame in frames(owner) if frame.get("id") == "probe")["ok"]
+        assert int.from_bytes(device.expect(mqtt.PUBREC)[2:3]) >= 0x80
+        eve.create("vault")
+
+
+def test_an_http_request_behind_waiting_ones_does_not_go_to_the_successor_of_a_private_topic(node):
+    def post_all():
+        headers = {"Authorization": f"Bearer {ANN}", "Content-Type": "application/json"}
+        with closing(http.client.HTTPConnection(node.front, timeout=LIMIT)) as connection:
+            for name, message in [("bulk", "x" * 1_000_000)] * 50 + [("vault", "secret")]:
+                body = json.dumps({"message": message, "ack": "accepted"})
+                connection.request("POST", f"/api/v1/topics/{name}/messages", body, headers)
+                response = connection.getresponse().read()
+        assert b"was deleted" in response
+
+    with live(node, ANN) as ann, live(node, EVE) as eve, ThreadPoolExecutor(1) as pool:
+        ann.create("vault", permission=OWNER_ONLY)
+        with delaying(node, ann, lambda: pool.submit(post_all)):
+            ann.ask("destroy-topic", topicName="vault")
             eve.create("vault")
         assert eve.history("vault") == []

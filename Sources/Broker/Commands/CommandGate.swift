@@ -46,14 +46,14 @@ final class CommandGate {
     /// Returns a refusal if a command's content may be meant for a deleted private topic. See ``DelayedPublishers``.
     func refusalOfDelayed(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         guard context.delayedPublishers.hasDeletions, let name = command.destination else { return nil }
-        let connection = context.sessions[sessionIndex].connection
+        let sender = context.sessions[sessionIndex].sender
         let current = context.topics[name]?.definition
         let age: Duration = current.map { now.wall - $0.created.wall } ?? .zero
         let wasDeleted = age < DelayedPublishers.deletionLifetime && context.deletedGeneration(of: name) > 0
         let mustRefuse = context.delayedPublishers.mustRefuse(
-            name, from: connection, current: current, wasDeleted: wasDeleted, at: now.monotonic)
+            name, from: sender, current: current, wasDeleted: wasDeleted, at: now.monotonic)
         guard mustRefuse else { return nil }
-        context.delayedPublishers.extendDelay(of: connection, at: now.monotonic)
+        context.delayedPublishers.extendDelay(of: sender, at: now.monotonic)
         // A client without rights must get its usual refusal, which does not reveal the deletion.
         let principal = context.sessions[sessionIndex].principal
         let standIn = authorizer.standIn(for: name, principal)
@@ -65,7 +65,7 @@ final class CommandGate {
         guard mayUse(standIn) || mayUse(current ?? standIn) else { return nil }
         return .invalidMessage(
             "topic \"\(name)\" was deleted while this connection's messages were waiting: "
-                + "check its permissions, then reconnect")
+                + "check its permissions, then reconnect (over HTTP, wait a minute)")
     }
 
     /// Whether the command grants rights on a private table in which the session's earlier writes are still waiting.

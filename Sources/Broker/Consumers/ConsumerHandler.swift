@@ -50,6 +50,7 @@ final class ConsumerHandler {
                 return try consumerLifecycle.unsubscribe(
                     consumer(of: connection), from: ids, reference, sessionIndex, &turn)
             case .setState(let state):
+                context.delayedPublishers.saveStarted(by: context.sessions[sessionIndex].sender, at: turn.now.monotonic)
                 let consumer = try consumer(of: connection)
                 try ConsumerLimits.checkSize(state.count, of: "a consumer's state", in: 0...ConsumerLimits.stateBytes)
                 consumer.state = state

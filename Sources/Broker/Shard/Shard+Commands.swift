@@ -70,7 +70,8 @@ extension Shard {
                 continue
             }
             if mustWait || !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
-                if mustWait { context.delayedPublishers.publishWaited(on: connection, at: turn.now.monotonic) }
+                let sender = context.sessions[sessionIndex].sender
+                if mustWait { context.delayedPublishers.publishWaited(on: sender, at: turn.now.monotonic) }
                 if mayStopEarly { break }
                 publisher.sequence(&publishes, &turn)
                 for _ in 0..<request.command.replyCount { turn.refuse(.loopIsBehind, connection, request.reference) }
@@ -89,8 +90,8 @@ extension Shard {
                 context.endStep(mark, of: command.managesTopic ? nil : connection, &turn)
             }
         }
-        if count < requests.count {
-            context.delayedPublishers.extendDelay(of: requests[count].connection, at: now.monotonic)
+        if count < requests.count, let waiting = context.sessions.index(of: requests[count].connection) {
+            context.delayedPublishers.extendDelay(of: context.sessions[waiting].sender, at: now.monotonic)
         }
         publisher.endBatch(&publishes, &turn)
         return count

@@ -18,14 +18,15 @@ final class DelayedPublishersTests {
     }
 
     private func wait(on connection: UInt32 = 0, at second: Int) {
-        publishers.publishWaited(on: .number(connection), at: .after(.seconds(second)))
+        publishers.publishWaited(on: .connection(.number(connection)), at: .after(.seconds(second)))
     }
 
     private func delete(_ topic: TopicDefinition) { publishers.topicDeleted(topic, at: .after(.seconds(2))) }
 
     private func isRefused(by current: TopicDefinition? = nil, on connection: UInt32 = 0, at second: Int = 3) -> Bool {
         publishers.mustRefuse(
-            topic("vault"), from: .number(connection), current: current, wasDeleted: true, at: .after(.seconds(second)))
+            topic("vault"), from: .connection(.number(connection)), current: current, wasDeleted: true,
+            at: .after(.seconds(second)))
     }
 
     @Test("may follow a deleted private topic only to a private topic of the same owner")
@@ -70,6 +71,15 @@ final class DelayedPublishersTests {
         delete(definition())
         #expect(isRefused(at: 5))
         #expect(!isRefused(at: 6))
+    }
+
+    @Test("stays protected during a slow save, even if a publish waits briefly meanwhile")
+    func slowSave() {
+        publishers.saveStarted(by: .connection(.number(0)), at: .after(.seconds(1)))
+        delete(definition())
+        wait(at: 3)
+        #expect(isRefused(at: 30))
+        #expect(!isRefused(at: 31))
     }
 
     @Test("may create the topic again after a minute of constant waiting")
