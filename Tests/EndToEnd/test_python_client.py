@@ -348,6 +348,20 @@ def test_a_request_can_have_several_replies(node, topic):
     run(main)
 
 
+def test_a_responder_can_share_its_topic_with_a_subscriber_that_watches_presence(node, topic):
+    async def main():
+        async with Roost(node.url) as roost:
+            await roost.create_topic(topic)
+            events = asyncio.Queue()
+            roost.on("error", events.put_nowait)
+            await roost.respond(topic, lambda request: "pong")
+            await roost.subscribe(topic, on_presence=events.put_nowait)
+            assert (await events.get()).count == 1
+            assert await roost.request(topic, "ping") == "pong"
+
+    run(main)
+
+
 def test_the_requester_receives_the_exception_of_a_responder(node, topic):
     async def main():
         async with Roost(node.url) as roost:

@@ -197,9 +197,9 @@ class Driver:
         elif kind == "gap":
             reader.inbox.put(Gap.from_frame(value))
         elif kind == "presence":
-            self.listeners.run(reader.callbacks["presence"], Presence.from_frame(value))
+            self.listeners.run(reader.callbacks.get("presence"), Presence.from_frame(value))
         elif kind == "typing":
-            self.listeners.run(reader.callbacks["typing"], [Member.from_frame(each) for each in value])
+            self.listeners.run(reader.callbacks.get("typing"), [Member.from_frame(each) for each in value])
         elif kind == "end":
             del self.readers[subscriber]
             reader.inbox.end(value)
