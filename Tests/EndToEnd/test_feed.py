@@ -242,3 +242,22 @@ def test_a_feed_does_not_publish_to_the_topic_of_another_user(guarded, database,
         assert eve.history(orders) == []
         assert feed(guarded, path, *flags, "--once", "--trust-owner", "eve")[0] == 0
         assert len(eve.history(orders)) == 3
+
+
+def test_a_feed_does_not_create_a_deleted_topic_again_unless_it_is_told_to(node, database, connect_client, topic):
+    path, connection = database
+    orders, flags = f"{topic}/orders", ("--table", "orders", "--topic-prefix", f"{topic}/", "--install")
+
+    def exists():
+        return node.call("GET", f"/api/v1/topics/{orders}")[0] == 200
+
+    with Feeding(node, path, *flags) as feeding:
+        feeding.await_up_to_date()
+        connect_client(node).ask("destroy-topic", topicName=orders)
+        connection.execute("CREATE INDEX by_price ON orders (price)")
+        eventually("the feed has seen the new schema", lambda: feeding.process.poll() or exists())
+        assert feeding.process.poll() == 78
+    code, _, error = feed(node, path, *flags, "--once")
+    assert code == 78 and "--recreate-topics" in error and not exists()
+    assert feed(node, path, *flags, "--once", "--recreate-topics")[0] == 0
+    assert len(rows_of(node, orders)) == 2

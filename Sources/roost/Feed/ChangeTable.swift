@@ -3,11 +3,13 @@
 /// - A *change table*, which lists the keys of changed rows.
 /// - Three triggers on each published table (insert, update and delete). The triggers write to the change table.
 /// - A table that holds the feed's id.
+/// - A table that lists the topics that the feed has used.
 struct ChangeTable {
     let file: SQLiteFile
 
     private static let name = "_roost_changes"
     private static let identity = "_roost_feed"
+    private static let topics = "_roost_topics"
     private static let triggerPrefix = "_roost_"
     private static let events = ["insert", "update", "delete"]
 
@@ -34,6 +36,20 @@ struct ChangeTable {
                 for event in Self.events { try file.run(trigger(event, on: table)) }
             }
         }
+    }
+
+    /// Adds the list of used topics if it is missing. Older releases did not install it.
+    func installTopicList() throws(CommandFailure) {
+        try file.run("CREATE TABLE IF NOT EXISTS \(Self.topics) (name TEXT PRIMARY KEY) WITHOUT ROWID")
+    }
+
+    /// Whether a feed of this database has used the topic before.
+    func hasUsed(topic: String) throws(CommandFailure) -> Bool {
+        try !file.rows("SELECT 1 FROM \(Self.topics) WHERE name = ?", [.text(topic)]).isEmpty
+    }
+
+    func markUsed(topic: String) throws(CommandFailure) {
+        _ = try file.rows("INSERT OR IGNORE INTO \(Self.topics) VALUES (?)", [.text(topic)])
     }
 
     private func trigger(_ event: String, on table: FedTable) -> String {
@@ -84,7 +100,7 @@ struct ChangeTable {
             let triggers = try file.rows(
                 "SELECT name FROM sqlite_schema WHERE type = 'trigger' AND name LIKE '\\_roost\\_%' ESCAPE '\\'")
             for name in triggers.compactMap(\.[0].text) { try file.run("DROP TRIGGER \(SQLiteFile.quote(name))") }
-            for table in [Self.name, Self.identity] { try file.run("DROP TABLE IF EXISTS \(table)") }
+            for table in [Self.name, Self.identity, Self.topics] { try file.run("DROP TABLE IF EXISTS \(table)") }
             return triggers.count
         }
     }

@@ -20,11 +20,24 @@ struct FedTopics: Sendable {
             _ = try await client.call(.POST, "/api/v1/topics", body: writer.bytes)
         } catch {
             guard case .refused(code: "TOPIC_EXISTS", _) = error else { throw error }
-            let found = try await client.call(.GET, "/api/v1/topics/\(pathSegment(topic.text))")
-            guard found["kind"]?.string == "table" else {
-                throw .configuration(
-                    "topic \"\(topic)\" exists and is not a table: use another --topic-prefix, or delete the topic")
-            }
+            try await checkTable(topic)
+        }
+    }
+
+    /// Throws unless the topic still exists, and is of the kind `table`.
+    func checkTable(_ topic: TopicName) async throws(CommandFailure) {
+        let kind: String?
+        do throws(CommandFailure) {
+            kind = try await client.call(.GET, "/api/v1/topics/\(pathSegment(topic.text))")["kind"]?.string
+        } catch {
+            guard case .refused(code: "TOPIC_NOT_FOUND", _) = error else { throw error }
+            throw .configuration(
+                "topic \"\(topic)\" no longer exists, and may have been private: create it again as a table, "
+                    + "or use --recreate-topics to give it the default permissions")
+        }
+        guard kind == "table" else {
+            throw .configuration(
+                "topic \"\(topic)\" exists and is not a table: use another --topic-prefix, or delete the topic")
         }
     }
 

@@ -38,6 +38,8 @@ final class Feed {
         var tables: [String]?
         var prefix: String
         var installs: Bool
+        /// Whether the feed may create a topic that it has used before, and that no longer exists.
+        var recreatesTopics: Bool
     }
 
     /// The maximum number of changes that are published at a time.
@@ -61,7 +63,7 @@ final class Feed {
 
     private func compare() async throws(CommandFailure) -> Int {
         try prepareTables()
-        for table in tables.values.sorted(by: { $0.name < $1.name }) { try await topics.prepare(table.topic) }
+        for table in tables.values.sorted(by: { $0.name < $1.name }) { try await prepare(table.topic) }
         var count = 0
         let newest = try changes.newest
         publishedThrough = [:]
@@ -78,6 +80,14 @@ final class Feed {
         try changes.deleteChanges(through: newest)
         comparedSchema = schema
         return count
+    }
+
+    /// Makes sure that a topic exists. A deleted topic may have been private, and a new one would show all its rows.
+    private func prepare(_ topic: TopicName) async throws(CommandFailure) {
+        let wasUsed = try changes.hasUsed(topic: topic.text)
+        if wasUsed, !plan.recreatesTopics { return try await topics.checkTable(topic) }
+        try await topics.prepare(topic)
+        try changes.markUsed(topic: topic.text)
     }
 
     /// Reads the schema and, with `--install`, adds missing triggers. Updates `tables` and `gone`.
@@ -102,11 +112,12 @@ final class Feed {
             guard plan.installs else {
                 throw .configuration(
                     "the feed needs triggers on \(bare.map { "\"\($0.name)\"" }.joined(separator: ", ")) of \(file.path). Run it "
-                        + "with --install: this adds the tables _roost_changes and _roost_feed, and three triggers for each "
-                        + "table. --uninstall removes them")
+                        + "with --install: this adds the tables _roost_changes, _roost_feed and _roost_topics, and "
+                        + "three triggers for each table. --uninstall removes them")
             }
             try changes.install(on: bare)
         }
+        try changes.installTopicList()
         id = try changes.id
         tables = Dictionary(uniqueKeysWithValues: found.tables.map { ($0.name, $0) })
         schema = try changes.schemaVersion

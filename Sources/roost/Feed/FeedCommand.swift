@@ -44,6 +44,9 @@ struct FeedCommand: AsyncParsableCommand {
         @Flag(help: "Remove these tables and triggers from the database, and exit.")
         var uninstall = false
 
+        @Flag(help: "Create deleted topics again, with the default permissions.")
+        var recreateTopics = false
+
         @Flag(help: "Exit as soon as the topics are up to date.")
         var once = false
 
@@ -71,7 +74,9 @@ struct FeedCommand: AsyncParsableCommand {
             rest.skipsUnavailableNodes = true
             let feed = Feed(
                 file: database,
-                plan: Feed.Plan(tables: tables.isEmpty ? nil : tables, prefix: topicPrefix, installs: install),
+                plan: Feed.Plan(
+                    tables: tables.isEmpty ? nil : tables, prefix: topicPrefix, installs: install,
+                    recreatesTopics: recreateTopics),
                 topics: FedTopics(client: rest),
                 publisher: FeedPublisher(
                     addresses: try client.addresses(), token: client.bearer, acknowledgement: ack,
