@@ -31,6 +31,9 @@ package struct ControlPlane {
         self.replication = replication
     }
 
+    /// Replaces each record that is kept for peers with the result of `duplicate`, which must be equal.
+    package mutating func defragment(using duplicate: (Record) -> Record) { replication.defragment(using: duplicate) }
+
     /// An event that the control plane must process.
     package enum Input: Sendable {
         /// The membership protocol has a new state. The case carries that state and the effects of the change. The

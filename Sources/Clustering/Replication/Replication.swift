@@ -456,6 +456,9 @@ package struct Replication {
         presence.hasStale ? lastPresenceRemoval + settings.presenceRemovalInterval : .distantFuture
     }
 
+    /// Replaces each record that is kept for peers with the result of `duplicate`, which must be equal.
+    mutating func defragment(using duplicate: (Record) -> Record) { tail.replaceRecords(using: duplicate) }
+
     /// Whether there is a lane (a replication connection) to any peer.
     package var hasLanes: Bool { !lanes.isEmpty }
 

@@ -14,6 +14,8 @@ struct LogLoop: ~Copyable {
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     /// Whether `answerSurveys` ran out of time, perhaps before it had tried all queued lookups.
     private var hasPostponedSurveys = false
+    /// The running pass of a defragmentation, and at most one that waits.
+    private var defragmentations: [DefragmentationPass] = []
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
@@ -96,6 +98,7 @@ struct LogLoop: ~Copyable {
                 parkedChanged(hadParked)
             }
             answerSurveys()
+            continueDefragmentation()
             if clocks().monotonic >= scrubAt, let ticket = nextScrubTicket() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }
             // A deferred sync may have become due during the reads. Start it now, because `nextWakeup` sets no timer
@@ -125,6 +128,12 @@ struct LogLoop: ~Copyable {
         shutDown()
     }
 
+    private mutating func continueDefragmentation() {
+        guard var pass = defragmentations.first else { return }
+        let hasMore: Bool = RecordCopier.withCopying { log.defragment(&pass, using: $0) }
+        if hasMore { defragmentations[0] = pass } else { defragmentations.removeFirst() }
+    }
+
     private mutating func checkIndex(mayHaveShrunk: Bool) {
         guard let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk) else { return }
         observer.notify(.indexShortage(shortage))
@@ -138,7 +147,9 @@ struct LogLoop: ~Copyable {
 
     /// Returns the time at which the thread must wake up even if no command arrives.
     private mutating func nextWakeup(after now: MonotonicTime) -> MonotonicTime {
-        guard !reads.hasReady, !hasPostponedSurveys, indexBudget?.isMeasuring != true else { return now }
+        guard !reads.hasReady, !hasPostponedSurveys, defragmentations.isEmpty, indexBudget?.isMeasuring != true else {
+            return now
+        }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
@@ -218,6 +229,7 @@ struct LogLoop: ~Copyable {
         case .endBackup(let reply):
             do { try log.endBackup() } catch { observer.notify(.maintenanceFailed(error)) }
             reply()
+        case .defragment: if defragmentations.count < 2 { defragmentations.append(DefragmentationPass()) }
         case .enableRepairs:
             // Report again that writes are stalled. The first report may have been missed, because the observer is not
             // ready for notices while the log is being opened.

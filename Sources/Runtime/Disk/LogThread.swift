@@ -222,6 +222,9 @@ package final class LogThread: Sendable {
     /// Releases the files of a backup.
     package func endBackup(reply: @escaping @Sendable () -> Void) { mailbox.put(.endBackup(reply)) }
 
+    /// Moves the records that the log keeps in memory to new memory. See ``FragmentationWatch``.
+    func defragment() { mailbox.put(.defragment) }
+
     /// Lets the log start to report and repair damage. Call it once the node is able to ask its peers for records.
     package func enableRepairs() { mailbox.put(.enableRepairs) }
 
@@ -256,6 +259,7 @@ enum LogCommand: Sendable {
     indirect case ring(RingRead, @Sendable (RingChunk) -> Void)
     case beginBackup(@Sendable (Result<BackupListing, StorageError>) -> Void)
     case endBackup(@Sendable () -> Void)
+    case defragment
     case enableRepairs
     case repair([Record])
     indirect case resolve(AbsentRange, RepairOutcome)

@@ -172,6 +172,8 @@ package final class ControlDriver: Sendable {
             for input in inputs { plane.apply(input, at: now, ledger: ledger, into: &effects) }
         }
 
+        func defragment() { RecordCopier.withCopying { plane.defragment(using: $0) } }
+
         func drainEffects() -> [ControlPlane.Effect] {
             defer { effects = [] }
             return effects
@@ -370,6 +372,11 @@ package final class ControlDriver: Sendable {
                 return body(core.plane, core.clock().monotonic)
             }
         }.get()
+    }
+
+    /// Moves the records that are kept for peers to new memory. See ``FragmentationWatch``.
+    func defragment() {
+        let _: EventLoopFuture<Void> = submit { self.core.withLock { $0.defragment() } }
     }
 
     /// Answers the pending `inspect` and `ask` calls, and refuses later ones. Call it before the event loop shuts down.

@@ -158,6 +158,12 @@ package final class Engine: Sendable {
         return (empty, next, log, nothing)
     }
 
+    /// Starts to move the messages that the node keeps in memory closer together. See ``FragmentationWatch``.
+    func defragment() {
+        log.defragment()
+        control.defragment()
+    }
+
     /// Joins the cluster, and then starts to run schedules.
     ///
     /// This node contacts the nodes in the `join` setting. It waits until they have sent their topics, members,

@@ -136,8 +136,10 @@ package enum Node {
             warn(configuration, logger)
             // Start watching memory before joining the cluster. Joining can take minutes, and the data that arrives
             // from peers during that time could fill the memory.
-            memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, ledger = engine.ledger] limit in
-                MemoryGuard(limit: limit, ports: ports, logger: logger) { ledger.setMemoryPressure($0) }
+            memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, engine] limit in
+                MemoryGuard(
+                    limit: limit, ports: ports, logger: logger, defragment: { engine.defragment() },
+                    setPressure: { engine.ledger.setMemoryPressure($0) })
             }
             // Join only after all ports are bound. Otherwise a node that fails to start could become a cluster member.
             try await engine.join { start.isStopRequested }

@@ -38,6 +38,31 @@ package enum ProcessHeap {
         return read(Int.self, from: "stats.active") ?? .max
     }
 
+    /// The free space in the pages that hold allocated blocks, in bytes. Measuring it is slow.
+    ///
+    /// Returns 0 if jemalloc was built without statistics.
+    static func unusedBytes() -> Int {
+        let active = activeBytes()
+        return active - (read(Int.self, from: "stats.allocated") ?? active)
+    }
+
+    private static let separateArena: UInt32? = read(UInt32.self, from: "arenas.create")
+
+    /// Runs `body` so that its allocations share no pages with ordinary ones. Starting and ending this is slow.
+    static func withSeparatePages<Value>(_ body: () -> Value) -> Value {
+        guard let separateArena, let usual = read(UInt32.self, from: "thread.arena"),
+            let hasCache = read(UInt8.self, from: "thread.tcache.enabled")
+        else { return body() }
+        // The thread's cache would hand out the blocks that `body` has just freed.
+        write(false, to: "thread.tcache.enabled")
+        write(separateArena, to: "thread.arena")
+        defer {
+            write(usual, to: "thread.arena")
+            write(hasCache, to: "thread.tcache.enabled")
+        }
+        return body()
+    }
+
     /// The allocator's counters for the calling thread. They are valid until the thread ends.
     ///
     /// Returns nil if jemalloc was built without statistics. If another allocator serves `malloc`, they never change.

@@ -8,7 +8,7 @@ package struct RecordTail {
     /// lot of memory.
     package struct Entry {
         package let sequence: UInt64
-        package let record: Record
+        package fileprivate(set) var record: Record
         package let isSyncDeferred: Bool
         /// The size of all earlier records, modulo 2³². A tail is much smaller, so differences are exact.
         fileprivate let bytesBefore: UInt32
@@ -59,6 +59,11 @@ package struct RecordTail {
         bytes += cost
         appendedBytes &+= UInt32(truncatingIfNeeded: cost)
         while bytes > limit, records.count > 1 { dropFirst() }
+    }
+
+    /// Replaces each record with the result of `duplicate`, which must be equal.
+    mutating func replaceRecords(using duplicate: (Record) -> Record) {
+        for index in records.indices { records[index].record = duplicate(records[index].record) }
     }
 
     /// Makes peers that connect later get a slot's records up to `position` from the log.

@@ -143,6 +143,12 @@ package struct MessageIndex: Sendable {
         return (true, change)
     }
 
+    /// Replaces each record in the ring buffer with the result of `duplicate`. Returns the number of records.
+    mutating func replaceRecordsInRing(using duplicate: (Record) -> Record) -> Int {
+        extras.value.ring?.replaceRecords(using: duplicate)
+        return ring?.count ?? 0
+    }
+
     private func isRingOver(messages: Int, bytes: Int) -> Bool {
         guard let ring, ring.count > 1 else { return false }
         return ring.count > messages || ring.bytes > bytes

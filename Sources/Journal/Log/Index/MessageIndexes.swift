@@ -98,6 +98,26 @@ package struct MessageIndexes: Sequence, Sendable {
         return full[key]?.ring != nil
     }
 
+    /// A position in a visit of all topics. It counts down, because a removal moves the last topic into the gap.
+    struct Walk: Sendable {
+        fileprivate var full = Int.max
+        fileprivate var singles = Int.max
+
+        init() {}
+    }
+
+    /// Returns the next topic; nil at the end. The collection may change between calls. A walk can then repeat a topic,
+    /// or miss one that is new or has got its second message.
+    func nextKey(in walk: inout Walk) -> TopicGeneration? {
+        if walk.full > 0, !full.isEmpty {
+            walk.full = Swift.min(walk.full, full.count) - 1
+            return full.key(at: walk.full)
+        }
+        guard walk.singles > 0, !singles.isEmpty else { return nil }
+        walk.singles = Swift.min(walk.singles, singles.count) - 1
+        return singles.key(at: walk.singles)
+    }
+
     /// Stores every index in its smallest form.
     package mutating func shrinkAll() {
         for key in full.keys { shrink(key) }

@@ -62,6 +62,14 @@ struct RecordBuffer: Sendable {
         return (oldest.sequence, cost)
     }
 
+    /// Replaces each record with the result of `duplicate`, which must be equal.
+    mutating func replaceRecords(using duplicate: (Record) -> Record) {
+        for index in storage.indices {
+            let old = storage[index]
+            storage[index] = Element(sequence: old.sequence, record: duplicate(old.record))
+        }
+    }
+
     /// The index of the first record whose local sequence number is at least `sequence`.
     func firstIndex(from sequence: UInt64) -> Int {
         var low = 0

@@ -33,6 +33,9 @@ package struct RecordCache: Sendable {
         }
     }
 
+    /// Replaces each record with the result of `duplicate`, which must be equal.
+    mutating func replaceRecords(using duplicate: (Record) -> Record) { records.replaceRecords(using: duplicate) }
+
     /// The index of the first record whose local sequence number is at least `sequence`.
     package func firstIndex(from sequence: UInt64) -> Int { records.firstIndex(from: sequence) }
 

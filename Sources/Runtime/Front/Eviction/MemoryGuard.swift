@@ -47,16 +47,17 @@ package struct MemoryGuard: Sendable {
     ///
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
+    ///   - defragment: called when much of the heap is unused. It must not block.
     ///   - setPressure: called whenever the node must refuse more writes, or may accept more.
     package init(
         limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
-        setPressure: @escaping @Sendable (MemoryPressure) -> Void
+        defragment: @escaping @Sendable () -> Void = {}, setPressure: @escaping @Sendable (MemoryPressure) -> Void
     ) {
         thread = LinkThread(name: "roost-memory") { [mailbox] in
             var watch = MemoryWatch(
                 limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge, logger: logger,
                 setPressure: setPressure)
-            watch.run()
+            watch.run(defragment: defragment)
         }
     }
 
@@ -126,10 +127,14 @@ private struct MemoryWatch {
     }
 
     /// Watches the memory until the guard is stopped.
-    mutating func run() {
+    mutating func run(defragment: () -> Void) {
+        var fragmentation = FragmentationWatch(limit: limit)
         let sockets = SocketEviction(limit: limit, logger: logger) { [loops] count in loops.countEvictions(count) }
         while !loops.isStopped {
             let resident = gauge.resident()
+            if fragmentation.isDue(resident: resident, at: LinkClock.now(), unusedBytes: ProcessHeap.unusedBytes) {
+                defragment()
+            }
             let total = resident + (gauge.includesSockets ? Self.limitWorkers(of: limit) : 0)
             let interval = (limit - total) / Self.growthRate
             var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))

@@ -1,0 +1,53 @@
+"""A few stored messages must not keep the memory of closed connections in use."""
+
+import itertools
+from contextlib import ExitStack, closing
+
+import pytest
+
+from bystanders import MEBIBYTE, memory
+from cluster import Cluster, eventually
+from live import live
+from test_floods import frames, send_together
+from wire import Wire
+
+MEMORY = 256 * MEBIBYTE
+# The allocator keeps blocks of this size in groups of 32, and can free only a whole group.
+BLOCK_BYTES = 850
+ROUNDS = 160
+
+
+def request(method, topic, **attributes):
+    return {"id": 1, "method": method, "attributes": {"topicName": topic, **attributes}}
+
+
+def block(text):
+    return str(text).ljust(BLOCK_BYTES, "x")
+
+
+def alternate(wire, topic):
+    """Alternates between a subscription that takes many blocks, and a message that takes one."""
+    requests = []
+    for number in range(ROUNDS):
+        filters = {block(f"{number}-{key}"): True for key in range(21)}
+        requests.append(request("subscribe", f"quiet/{number}", filters=filters))
+        requests.append(request("publish", topic, message=block(number), messageId=str(number)))
+    send_together(wire, requests)
+    responses = (frame for frame in frames(wire) if frame["type"] == "response")
+    assert all(response["ok"] for response in itertools.islice(responses, len(requests)))
+
+
+@pytest.mark.parametrize("durability", ["memory", "disk"])
+def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durability):
+    # With a peer, the node also keeps its newest messages for replication.
+    with Cluster(2, "--limits-memory-bytes", str(MEMORY)) as (node, _), live(node) as client:
+        for number in range(ROUNDS):
+            client.create(f"quiet/{number}")
+        names = (f"room/{number}" for number in itertools.count())
+        with ExitStack() as connections:
+            while memory(node, "RssAnon") < 0.8 * MEMORY:
+                client.create(topic := next(names), durability=durability)
+                alternate(connections.enter_context(closing(Wire(node))), topic)
+            history = client.history(topic)
+        eventually("the memory is free", lambda: memory(node, "RssAnon") < 0.55 * MEMORY)
+        assert history and client.history(topic) == history
