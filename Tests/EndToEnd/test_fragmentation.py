@@ -21,24 +21,42 @@ def request(method, topic, **attributes):
     return {"id": 1, "method": method, "attributes": {"topicName": topic, **attributes}}
 
 
-def block(text):
-    return str(text).ljust(BLOCK_BYTES, "x")
+def block(text, size=BLOCK_BYTES):
+    return str(text).ljust(size, "x")
 
 
-def alternate(wire, topic):
+def small_messages(topic):
     """Alternates between a subscription that takes many blocks, and a message that takes one."""
     requests = []
     for number in range(ROUNDS):
         filters = {block(f"{number}-{key}"): True for key in range(21)}
         requests.append(request("subscribe", f"quiet/{number}", filters=filters))
         requests.append(request("publish", topic, message=block(number), messageId=str(number)))
+    return requests
+
+
+def large_messages(topic):
+    """Like `small_messages`, but the blocks are headers of several sizes."""
+    counts, requests = {400: 60, 590: 30, 850: 30, 1_200: 15, 1_700: 15}, []
+    for _ in range(24):
+        for size, count in counts.items():
+            filters = {block(f"{len(requests)}-{key}", size): True for key in range(count)}
+            requests.append(request("subscribe", f"quiet/{len(requests)}", filters=filters))
+        headers = {f"h{size}": block("", size) for size in counts}
+        requests.append(request("publish", topic, message=block("", 16_400), headers=headers))
+    return requests
+
+
+def perform(wire, requests):
     send_together(wire, requests)
     responses = (frame for frame in frames(wire) if frame["type"] == "response")
     assert all(response["ok"] for response in itertools.islice(responses, len(requests)))
 
 
-@pytest.mark.parametrize("durability", ["memory", "disk"])
-def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durability):
+@pytest.mark.parametrize(
+    ("durability", "requests"), [("memory", small_messages), ("disk", small_messages), ("memory", large_messages)]
+)
+def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durability, requests):
     # With a peer, the node also keeps its newest messages for replication.
     with Cluster(2, "--limits-memory-bytes", str(MEMORY)) as (node, _), live(node) as client:
         for number in range(ROUNDS):
@@ -47,7 +65,7 @@ def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durabili
         with ExitStack() as connections:
             while memory(node, "RssAnon") < 0.8 * MEMORY:
                 client.create(topic := next(names), durability=durability)
-                alternate(connections.enter_context(closing(Wire(node))), topic)
+                perform(connections.enter_context(closing(Wire(node))), requests(topic))
             history = client.history(topic)
         eventually("the memory is free", lambda: memory(node, "RssAnon") < 0.55 * MEMORY)
         assert history and client.history(topic) == history

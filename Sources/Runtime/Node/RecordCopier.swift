@@ -1,11 +1,8 @@
 import Model
 
-/// Moves small messages to new memory, so that the allocator can free their old pages. See ``FragmentationWatch``.
+/// Moves messages to new memory, so that the allocator can free their old pages. See ``FragmentationWatch``.
 struct RecordCopier {
-    /// A payload of this size has pages of its own, so moving it would free nothing.
-    private static let largeBytes = 16 << 10
-
-    private var writer = ByteWriter(reservingCapacity: 2 * RecordCopier.largeBytes)
+    private var writer = ByteWriter()
     /// The last copy. The next one shares its names if they are equal.
     private var previous: Message?
 
@@ -16,7 +13,8 @@ struct RecordCopier {
     }
 
     private mutating func copy(_ record: Record) -> Record {
-        guard let message = record.message, message.payload.count < Self.largeBytes else { return record }
+        // A large payload has pages of its own, but the other fields of its message do not.
+        guard record.message != nil else { return record }
         writer.truncate(to: 0)
         record.encode(into: &writer)
         var reader = ByteReader(writer.bytes)

@@ -19,9 +19,14 @@ struct FragmentationWatchTests {
         #expect(decisions([40, 41]) == [false, true])
     }
 
-    @Test("asks again only when more memory is unused than the last defragmentation left")
+    @Test("asks again at once only if more memory is unused than the last defragmentation left")
     func repetition() {
         #expect(decisions([150, 150, 60, 70, 71]) == [true, false, false, false, true])
+    }
+
+    @Test("tries again after a minute if as much memory is still unused")
+    func expiry() {
+        #expect(decisions([150, 150, 150], interval: .seconds(30)) == [true, false, true])
     }
 
     @Test("measures only every two seconds")

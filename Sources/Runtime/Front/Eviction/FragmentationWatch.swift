@@ -7,10 +7,13 @@ import Model
 package struct FragmentationWatch {
     /// The shortest time between two measurements, which are slow.
     private static let interval: Duration = .seconds(2)
+    /// How long `baseline` is valid. It can be too high, if new fragmentation has replaced the old one unnoticed.
+    private static let baselineLifetime: Duration = .seconds(60)
 
     private let limit: Int
     /// The least unused memory since the last defragmentation. Another one would not free it.
     private var baseline = 0
+    private var baselineExpiry = MonotonicTime.zero
     private var nextCheck = MonotonicTime.zero
 
     /// - Parameter limit: the memory limit of the process in bytes.
@@ -26,9 +29,11 @@ package struct FragmentationWatch {
         }
         guard now >= nextCheck else { return false }
         nextCheck = now + Self.interval
+        if now >= baselineExpiry { baseline = 0 }
         let unused = unusedBytes()
         let hasGrown = unused > max(limit / 8, baseline + limit / 32)
         if hasGrown || unused < baseline { baseline = unused }
+        if hasGrown { baselineExpiry = now + Self.baselineLifetime }
         return hasGrown
     }
 }
