@@ -83,6 +83,8 @@ data: /var/lib/roost
 
 # The permission of topics that are created without one: everybody, owner, or a number.
 #permission: everybody
+# How long the name of a deleted private topic is held for its owner, in seconds.
+#name-hold-seconds: 3600
 # The retention of topics that are created without one (example). Default: no limit.
 #retention: {messages: 1000000, bytes: 1073741824, seconds: 604800}
 

@@ -230,6 +230,10 @@ package struct TopicCreation: Sendable {
     /// The dead-letter topic cannot be created if `source` has been deleted. Its generation number will be at least as
     /// high as that of `source`.
     package let source: TopicDefinition?
+    /// Whether the request has named the permission mask, instead of taking a default.
+    package var hasExplicitPermission = false
+    /// Whether an admin has asked for the topic explicitly.
+    package var isByAdmin = false
 
     package init(
         name: TopicName, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability, owner: String,
@@ -246,7 +250,7 @@ package struct TopicCreation: Sendable {
 
     /// The definition that the topic will have once it is created. It is used to check permissions before the topic
     /// exists.
-    var preview: TopicDefinition {
+    package var preview: TopicDefinition {
         TopicDefinition(
             name: name, generation: 1, kind: kind, durability: durability, owner: owner, groups: groups,
             created: HybridTime(milliseconds: 0), creator: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)),

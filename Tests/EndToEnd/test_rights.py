@@ -93,7 +93,10 @@ def test_the_new_owner_of_a_name_cannot_read_the_dead_letters_of_the_deleted_top
         assert [letter["data"]["data"] for letter in owner.history("$dead/vault")] == ["secret"]
         assert status(node, "$dead/vault", eve) == 403
         owner.ask("destroy-topic", topicName="vault")
-        stranger.create("vault")
+        # Only an admin can give the name to another user at once.
+        successor = {"name": "vault", "owner": "eve", "permission": 127 << 7}
+        assert node.call("POST", "/api/v1/topics", successor)[0] == 201
+        assert stranger.history("vault") == []
         code, answer = node.call("GET", "/api/v1/topics/$dead%2Fvault/messages?since=beginning", None, eve)
         assert code in (403, 404), answer
 

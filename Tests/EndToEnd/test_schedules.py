@@ -555,7 +555,7 @@ def test_a_schedule_with_misplaced_readers_is_refused(guarded):
 
 
 def test_the_schedule_of_a_deleted_private_topic_reaches_no_other_readers(tmp_path):
-    flags = auth_flags(tmp_path, 'topics:\n  "mine": {create-on-use: true, owner: ann}\n')
+    flags = auth_flags(tmp_path, 'name-hold-seconds: 0\ntopics:\n  "mine": {create-on-use: true, owner: ann}\n')
     secret = token("ann", ["user"])
     with Cluster(1, *flags, token=token("root", ["admin"])) as (node,):
         with live(node, secret) as ann, live(node, token("eve", ["user"])) as eve:

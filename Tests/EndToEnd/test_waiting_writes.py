@@ -24,6 +24,8 @@ OWNER_ONLY, GUESTS_READ, ALL_RIGHTS = 127 << 7, 2, (1 << 21) - 1
 @pytest.fixture
 def node(monkeypatch, tmp_path):
     monkeypatch.setenv("ROOST_LOOPS", "1")
+    # Waiting writes must be safe even if no node holds the name of their topic.
+    monkeypatch.setenv("ROOST_NAME_HOLD_SECONDS", "0")
     with Cluster(1, *auth_flags(tmp_path), token=ROOT) as cluster:
         yield cluster[0]
 

@@ -45,7 +45,7 @@ package final class TopicHandler {
         // belongs to, even if another user will own the topic.
         let groups = session.principal.groups(
             forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
-        let creation = TopicCreation(
+        var creation = TopicCreation(
             name: create.name, kind: create.kind, durability: create.durability,
             owner: create.owner?.composed ?? defaultOwner,
             groups: reservation.map { [$0.owner] } ?? groups,
@@ -53,6 +53,8 @@ package final class TopicHandler {
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? context.settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? defaultPermission(under: reservation)))
+        creation.hasExplicitPermission = create.permission != nil
+        creation.isByAdmin = context.access.isAdmin(session.principal)
         if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }

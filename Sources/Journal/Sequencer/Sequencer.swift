@@ -27,6 +27,8 @@ package struct Sequencer: Sendable {
     private var rows: RowHeads
     private var earlyGenerations = EarlyGenerations()
     private var deletedNames: DeletedNameQuota?
+    /// The names that clients may not reuse freely. The caller must check them before it creates a client's topic.
+    package private(set) var heldNames: HeldNames
     /// For each topic, identifies the last settings change that `restateSettings` has copied from another node. This
     /// node uses the entry to avoid copying the same change twice.
     private var restated: [TopicName: Stamp] = [:]
@@ -51,6 +53,7 @@ package struct Sequencer: Sendable {
         rows = RowHeads(start.rows, limit: settings.rows)
         deferredDeletions = DeferredDeletions(settings: settings)
         deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
+        heldNames = HeldNames(duration: settings.nameHold)
         for key in start.heads.keys { earlyGenerations.track(key, in: start.registry) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
@@ -401,6 +404,7 @@ package struct Sequencer: Sendable {
         if let transition {
             forgetEnded(transition)
             deletedNames?.charge(for: transition, in: registry, at: wall)
+            heldNames.apply(transition, madeAt: wall, now: wall)
         }
         for key in earlyGenerations.removeEnded(of: change.name, in: registry) { forget(key) }
         append(.topic(change), slot: .system, durability: .disk, time: time, transition: transition, into: &batch)
@@ -605,6 +609,7 @@ package struct Sequencer: Sendable {
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
             if let transition {
                 deletedNames?.charge(for: transition, in: registry, at: min(record.time.wall, wall))
+                heldNames.apply(transition, madeAt: record.time.wall, now: wall)
                 applyPeerTransition(transition, at: wall, into: &batch)
             }
             for key in earlyGenerations.removeEnded(of: change.name, in: registry) { forget(key) }
@@ -627,7 +632,10 @@ package struct Sequencer: Sendable {
         case .purge(let purge):
             let transition = registry.merge(purge).map { withHeads($0) }
             batch.append(Sequenced(sequence: sequence, record: record, transition: transition))
-            if let transition { applyPeerTransition(transition, at: wall, into: &batch) }
+            if let transition {
+                heldNames.apply(transition, madeAt: record.time.wall, now: wall)
+                applyPeerTransition(transition, at: wall, into: &batch)
+            }
             for key in earlyGenerations.removeEnded(by: purge, in: registry) { forget(key) }
         }
     }

@@ -32,6 +32,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case indexFull
     /// The user has deleted too many topics, and must wait before creating a topic with a new name.
     case tooManyDeletions
+    /// The name belongs to a recently deleted private topic (``HeldNames``).
+    case nameIsHeld
 }
 
 /// What happened to a peer's record.

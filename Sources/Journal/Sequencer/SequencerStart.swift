@@ -97,6 +97,8 @@ package struct SequencerSettings: Sendable {
     /// limit, the node slows down users who delete many topics: they must wait a while before they can create a topic
     /// with a new name.
     package var deletedNameBytes: Int?
+    /// How long the name of a deleted private topic is held for its owner; default not at all. See ``HeldNames``.
+    package var nameHold: Duration = .zero
 
     package init() {}
 }

@@ -75,6 +75,8 @@ package struct NodeConfiguration: Sendable {
     package let scrubBytesPerSecond: Int
     /// The minimum interval between the starts of two background checks of the log for disk damage; default 1 h.
     package let scrubInterval: Duration
+    /// How long the name of a deleted private topic is held for its owner; default 1 h.
+    package let nameHold: Duration
     package let logLevel: Logger.Level
     package let logFormat: LogFormat
     /// The default permission mask for new topics.
@@ -179,6 +181,7 @@ package struct NodeConfiguration: Sendable {
         drainWindow = .seconds(try reader.number(.drainSeconds, in: FrontSettings.drainSeconds) ?? 5)
         scrubBytesPerSecond = try reader.number(.scrubBytesPerSecond, in: 0...1 << 32) ?? 4 << 20
         scrubInterval = .seconds(try reader.number(.scrubIntervalSeconds, in: 0...31_536_000) ?? 3_600)
+        nameHold = .seconds(try reader.number(.nameHoldSeconds, in: 0...31_536_000) ?? 3_600)
         logLevel =
             try reader.value(
                 .logLevel, expected: "one of " + Logger.Level.allCases.map(\.rawValue).joined(separator: ", ")

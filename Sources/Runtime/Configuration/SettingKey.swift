@@ -46,6 +46,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case scrubBytesPerSecond = "scrub.bytes-per-second"
     case scrubIntervalSeconds = "scrub.interval-seconds"
     case drainSeconds = "drain-seconds"
+    case nameHoldSeconds = "name-hold-seconds"
     case logLevel = "log-level"
     case logFormat = "log-format"
     case permission

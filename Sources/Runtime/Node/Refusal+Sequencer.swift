@@ -32,6 +32,10 @@ extension Refusal {
                 "this node has reached its limit of \(limit) table rows (large rows count as several): "
                     + "delete unused tables"
                     + (limit < SequencerSettings().rows ? ", or give the nodes more memory (limits.memory-bytes)" : ""))
+        case .nameIsHeld:
+            self = .invalidMessage(
+                "the name of the deleted private topic \"\(topic)\" is held for its owner (name-hold-seconds): "
+                    + "use another name, or let the owner or an admin create it with \"permission\"")
         case .tooManyDeletions:
             self = .unavailable(
                 "the owner of topic \"\(topic)\" has deleted too many topics: reuse the name of a deleted topic, "

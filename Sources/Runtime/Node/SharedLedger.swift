@@ -376,8 +376,12 @@ package final class LoopLedger: Ledger, Sendable {
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
             return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
         }
+        let chooser: HeldNames.Chooser = !topic.hasExplicitPermission ? .nobody : topic.isByAdmin ? .admin : .owner
         return write(topic.name) { sequencer, now, batch in
-            sequencer.create(
+            guard sequencer.heldNames.allows(topic.preview, chosenBy: chooser, at: now) else {
+                return .failure(.nameIsHeld)
+            }
+            return sequencer.create(
                 topic.name, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups,
                 settings: topic.settings, source: topic.source, wireVersion: lowestWireVersion, at: now, into: &batch)
         }

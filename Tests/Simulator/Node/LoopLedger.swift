@@ -91,6 +91,7 @@ final class LoopLedger: Ledger {
         case .rowHiddenFromOwner: .permissionDenied(action: "hide", topic: topic.text)
         case .rowNeedsReaders, .readersWereRefused, .tableRequiresReaders: .invalidMessage("the write needs readers")
         case .duplicateChangesReaders: .invalidMessage("other readers need a new message id")
+        case .nameIsHeld: .invalidMessage("the name is held")
         case .rowUnknown: .rowUnknown(topic, "")
         case .rowLimit(let limit): .unavailable("no more than \(limit) rows")
         case .shortOfMemory, .outOfMemory, .indexFull, .tooManyDeletions: .unavailable("no memory")

@@ -1,0 +1,64 @@
+"""The name of a deleted private topic is held for its owner, so that late messages cannot reach other readers."""
+
+import pytest
+
+import mqtt
+from cluster import Cluster, eventually
+from live import Refused, live
+from test_waiting_writes import ALL_RIGHTS, ANN, EVE, OWNER_ONLY, ROOT
+from tokens import auth_flags
+
+HELD = "INVALID_MESSAGE.*held for its owner"
+RULES = f'topics:\n  "inbox/#": {{create-on-use: true, permission: {OWNER_ONLY}}}\n'
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory):
+    with Cluster(2, *auth_flags(tmp_path_factory.mktemp("held"), RULES), token=ROOT) as cluster:
+        yield cluster
+
+
+def create_and_delete(cluster, name):
+    with live(cluster[0], ANN) as ann:
+        ann.create(name, permission=OWNER_ONLY)
+        ann.ask("destroy-topic", topicName=name)
+    cluster.await_equal_vectors()
+
+
+@pytest.mark.parametrize("options", [{}, {"permission": OWNER_ONLY}])
+def test_another_user_cannot_take_the_name_on_any_node(pair, topic, options):
+    create_and_delete(pair, topic)
+    for node in pair:
+        with live(node, EVE) as eve, pytest.raises(Refused, match=HELD):
+            eve.create(topic, **options)
+
+
+@pytest.mark.parametrize("user", [ANN, ROOT], ids=["owner", "admin"])
+def test_the_topic_comes_back_with_more_readers_only_on_purpose(pair, topic, user):
+    create_and_delete(pair, topic)
+    device = mqtt.Client(pair[1], user="device", password=user)
+    with device.socket:
+        device.send(device.packets.publish(topic, b"secret", 1))
+        assert int.from_bytes(device.expect(mqtt.PUBACK)[2:3]) >= 0x80
+    with live(pair[1], user) as client, live(pair[1], EVE) as eve:
+        with pytest.raises(Refused, match=HELD):
+            client.create(topic)
+        client.create(topic, permission=ALL_RIGHTS)
+        client.ask("destroy-topic", topicName=topic)
+        eve.create(topic)
+
+
+def test_a_rule_can_create_the_private_topic_again_for_its_owner(pair, topic):
+    name = f"inbox/{topic}"
+    create_and_delete(pair, name)
+    with live(pair[1], EVE) as eve, pytest.raises(Refused, match=HELD):
+        eve.publish(name, "mine")
+    with live(pair[1], ANN) as ann:
+        ann.publish(name, "secret")
+
+
+def test_the_name_becomes_free_after_the_configured_time(monkeypatch, tmp_path):
+    monkeypatch.setenv("ROOST_NAME_HOLD_SECONDS", "1")
+    with Cluster(1, *auth_flags(tmp_path), token=ROOT) as cluster:
+        create_and_delete(cluster, "vault")
+        eventually("Eve has it", lambda: cluster[0].call("POST", "/api/v1/topics", {"name": "vault"}, EVE)[0] == 201)
