@@ -75,6 +75,9 @@ package struct DelayedPublishers {
         if startOfDelay(of: sender, at: now) != nil { publishWaited(on: sender, at: now) }
     }
 
+    /// Forgets a connection's delay. The delay of a user's HTTP requests outlives their sessions.
+    mutating func closed(_ connection: ConnectionID) { delays[.connection(connection)] = nil }
+
     package mutating func topicDeleted(_ topic: TopicDefinition, hasPrivateRows: Bool = false, at now: MonotonicTime) {
         removeExpired(at: now)
         guard !delays.isEmpty, hasPrivateRows || topic.settings.permission.isPrivate else { return }

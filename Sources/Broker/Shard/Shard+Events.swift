@@ -69,6 +69,7 @@ extension Shard {
             subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
         }
         closedWildcards.removeSubscriptions(of: sessionIndex, &turn)
+        context.delayedPublishers.closed(connection)
         closedSessions.remove(sessionIndex, &turn)
     }
 
