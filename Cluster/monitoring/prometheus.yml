@@ -13,7 +13,7 @@ alerting:
 
 scrape_configs:
   - job_name: roost
-    # For nodes with `public-metrics: false`:
+    # For nodes with authentication (see README.md):
     #authorization: {credentials_file: roost.token}
     static_configs:
       - targets: ["10.0.0.1:6336", "10.0.0.2:6336", "10.0.0.3:6336"]

@@ -55,7 +55,7 @@ data: /var/lib/roost
 # How many hours the token of a login is valid.
 #login-hours: 12
 # Whether anybody may read /metrics. If false, it needs a token with the right to monitor.
-#public-metrics: true
+#public-metrics: false
 # The role of clients without a token (example). Default: if any of the above is set, they are refused.
 #anonymous: user
 # The role of tokens that contain no role.

@@ -23,6 +23,6 @@ def test_a_catch_up_takes_as_many_pages_whatever_the_size_of_a_small_hidden_row(
             read_until(eve, '"visible"')
         return node.metric("roost_catch_up_pages_total") - before
 
-    with Cluster(1, *auth_flags(tmp_path), token=token("ann", ["user"])) as (node,):
+    with Cluster(1, *auth_flags(tmp_path, "public-metrics: true\n"), token=token("ann", ["user"])) as (node,):
         with closing(Wire(node, token=node.token)) as ann:
             assert pages(10) == pages(900)

@@ -1,4 +1,4 @@
-"""With `public-metrics: false`, only users who may monitor can read the metrics."""
+"""On a node with authentication, only users who may monitor can read the metrics."""
 
 import http.client
 from contextlib import closing
@@ -10,10 +10,10 @@ from test_drain import roost
 from tokens import auth_flags, token
 
 CONFIGURATION = """
-public-metrics: false
 roles: {watcher: {monitor: ["#"]}}
 limits: {requests-per-second: 1, request-burst: 20}
 """
+ROOT = token("root", ["admin"])
 USER = token("ann", ["user"])
 WATCHER = token("olga", ["watcher"])
 
@@ -38,6 +38,11 @@ def statuses(node, path, tokens, method="GET"):
 def test_every_spelling_of_the_path_needs_the_right_to_monitor(private, path):
     for method in ("GET", "HEAD"):
         assert list(statuses(private, path, [None, "wrong", USER, WATCHER], method)) == [401, 401, 403, 200]
+
+
+def test_an_operator_can_make_the_metrics_public(tmp_path):
+    with Cluster(1, *auth_flags(tmp_path, "public-metrics: true\n"), token=ROOT) as (node,):
+        assert list(statuses(node, "/metrics", [None, USER])) == [200, 200]
 
 
 def test_health_checks_stay_public(private):
