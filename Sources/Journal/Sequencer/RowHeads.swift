@@ -104,8 +104,7 @@ struct RowHeads: Sendable {
         else { return }
         if let known = tables[table]?[key], !known.isDeleted, let readers = known.readers {
             let isReader: Bool = wish.writer.map { readers.include($0) } ?? true
-            let removesNobody: Bool = wanted.union(readers) == wanted
-            if isReader, removesNobody { return }
+            if isReader, wanted.covers(readers) { return }
         }
         refusedReaders.insert(draft, key: key)
     }

@@ -78,7 +78,7 @@ package struct RowReaders: Equatable, Sendable {
 
     /// Whether this list contains every user and group of `other`. Returns false if `other` is nil, because nil means
     /// everybody.
-    func covers(_ other: RowReaders?) -> Bool {
+    package func covers(_ other: RowReaders?) -> Bool {
         guard let other else { return false }
         // Most writes do not change the readers.
         if self == other { return true }
