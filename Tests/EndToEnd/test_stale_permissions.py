@@ -170,7 +170,20 @@ def test_a_table_that_requires_readers_gets_no_public_row_by_accident(tmp_path, 
         cluster.await_members(2)
         cluster.await_equal_vectors()
         for key in ("new", "once public"):
-            ann.publish(table, "secret", key=key, ack="stored")
+            ann.publish(table, "secret", key=key, readers=only_ann, ack="stored")
         ann.publish(table, "harmless", key="public", readers=None, ack="stored")
         seen = str(connect_client(stale, BOB).history(table))
         assert "harmless" in seen and "secret" not in seen
+
+
+def test_a_table_that_requires_readers_never_uses_those_that_another_user_chose(tmp_path, connect_client):
+    rules = 'topics:\n  "rows": {require-readers: true}\n'
+    with Cluster(1, *auth_flags(tmp_path, rules), token=token("root", roles=["admin"])) as (node,):
+        ann, bob = connect_client(node, ANN), connect_client(node, BOB)
+        ann.create("rows", kind="table")
+        bob.publish("rows", "bait", key="pin", readers={"users": ["ann", "bob"]}, ack="stored")
+        with pytest.raises(Refused, match='INVALID_MESSAGE.*requires "readers"'):
+            ann.publish("rows", "secret", key="pin", ack="stored")
+        assert "bait" in str(bob.history("rows"))
+        # A deletion needs no readers.
+        ann.publish("rows", None, key="pin", ack="stored")

@@ -14,8 +14,8 @@ package struct TopicRule: Equatable, Sendable {
     package var permission: PermissionMask?
     /// The owner of a new topic; nil for the user who creates it or first uses it.
     package var owner: String?
-    /// Whether a write to a table must ask explicitly for a public row; default false. Unlike the other settings, this
-    /// one also applies to existing tables, and even if an earlier rule matches.
+    /// Whether every write to a table must name the row's readers; default false. Unlike the other settings, this one
+    /// also applies to existing tables, and even if an earlier rule matches.
     package var requiresReaders = false
 
     package init(_ filter: TopicFilter) {

@@ -99,11 +99,17 @@ package final class PublishValidator {
     {
         let message = try RowMessage(publish)
         if let refusal = context.checkLength(of: "key", message.key) { throw refusal }
+        // The row's current readers will not do: they may be outdated, or another user may have chosen them.
+        if case .kept = publish.readers, context.access.requiresReaders(in: definition.name),
+            message.payload != Message.null
+        {
+            let advice = publish.scheduledAt == nil ? "null makes the row public" : "give the schedule readers"
+            throw .invalidMessage("table \"\(publish.topic)\" requires \"readers\" in every write (\(advice))")
+        }
         var draft = RowDraft(
             readers: publish.readers, rights: context.access.rowRights(on: definition, for: principal),
             writer: context.access.isAdmin(principal) ? nil : principal, owner: definition.owner)
         if publish.scheduledAt != nil { draft.scheduleOwner = principal.user }
-        if case .kept = publish.readers { draft.mustBePrivate = context.access.requiresReaders(in: definition.name) }
         return (message, draft)
     }
 }

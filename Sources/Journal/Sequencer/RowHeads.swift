@@ -54,9 +54,7 @@ struct RowHeads: Sendable {
             // then no readers to keep, and the copy would be public.
             if known == nil {
                 if isEnd { return .failure(.rowUnknown) }
-                if case .kept = wish.readers {
-                    return .failure(wish.mustBePrivate ? .tableRequiresReaders : .rowNeedsReaders)
-                }
+                if case .kept = wish.readers { return .failure(.rowNeedsReaders) }
             }
             // This write is a retry, so it keeps the original write's readers (the users who may read the row).
             // Otherwise, a node that receives the retry first could show the old value to users who got access later.
@@ -77,7 +75,6 @@ struct RowHeads: Sendable {
         case .failure(.unknown): return .failure(.rowUnknown)
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
-        if wish.mustBePrivate, !isEnd, version.readers == nil { return .failure(.tableRequiresReaders) }
         guard isEnd || hasRoom(for: version, key: key, after: known, in: table, draft) else { return .failure(noRoom) }
         if !isEnd, let known {
             switch wish.readers {

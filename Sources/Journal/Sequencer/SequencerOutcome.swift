@@ -16,8 +16,6 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowNeedsReaders
     /// The write has no readers, and the publisher's last attempt to set the row's readers was refused.
     case readersWereRefused
-    /// The table requires readers, but neither the write nor this node's version of the row has any.
-    case tableRequiresReaders
     /// The write has the message id and the value of the row's current version, but other readers.
     case duplicateChangesReaders
     /// The row to delete does not exist, or is hidden from the publisher.

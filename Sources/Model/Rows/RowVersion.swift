@@ -97,9 +97,6 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The publisher's rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// Whether to refuse the write if its value would be public. The row may be private in a version that this node has
-    /// not received yet. Deletions ignore this.
-    package var mustBePrivate = false
     /// The publisher. A publisher may change a row only if it may read that row. If this is nil (for example, for an
     /// admin), the check is skipped.
     package let writer: Principal?

@@ -22,8 +22,6 @@ extension Refusal {
             self = .invalidMessage(
                 "this row was private, but another write has deleted it or changed its readers: "
                     + "send \"readers\" (null makes the row public)")
-        case .tableRequiresReaders:
-            self = .invalidMessage("table \"\(topic)\" requires \"readers\" for this write (null makes the row public)")
         case .duplicateChangesReaders:
             self = .invalidMessage("this \"messageId\" was used to write the row with other \"readers\": use a new id")
         case .rowUnknown: self = .rowUnknown(topic, key ?? "")

@@ -89,7 +89,7 @@ final class LoopLedger: Ledger {
         case .notAStream: .invalidMessage("a row needs a key")
         case .rowForbidden(let event): .permissionDenied(action: event.rawValue, topic: topic.text)
         case .rowHiddenFromOwner: .permissionDenied(action: "hide", topic: topic.text)
-        case .rowNeedsReaders, .readersWereRefused, .tableRequiresReaders: .invalidMessage("the write needs readers")
+        case .rowNeedsReaders, .readersWereRefused: .invalidMessage("the write needs readers")
         case .duplicateChangesReaders: .invalidMessage("other readers need a new message id")
         case .nameIsHeld: .invalidMessage("the name is held")
         case .rowUnknown: .rowUnknown(topic, "")
