@@ -62,3 +62,54 @@ def test_the_name_becomes_free_after_the_configured_time(monkeypatch, tmp_path):
     with Cluster(1, *auth_flags(tmp_path), token=ROOT) as cluster:
         create_and_delete(cluster, "vault")
         eventually("Eve has it", lambda: cluster[0].call("POST", "/api/v1/topics", {"name": "vault"}, EVE)[0] == 201)
+
+
+@pytest.mark.parametrize("endings", [["kill"], ["stop"], ["stop", "kill"], ["kill", "stop"]], ids="-".join)
+def test_holds_survive_restarts(tmp_path, endings):
+    with Cluster(1, *auth_flags(tmp_path, RULES), token=ROOT) as cluster:
+        (node,) = cluster
+        for name in ("vault", "inbox/ann", "freed"):
+            create_and_delete(cluster, name)
+        with live(node, ANN) as ann:
+            ann.create("freed", permission=ALL_RIGHTS)
+            ann.ask("destroy-topic", topicName="freed")
+            ann.publish("inbox/other", "syncs the log", ack="stored")
+        for ending in endings:
+            getattr(node, ending)()
+            node.start()
+        with live(node, EVE) as eve, live(node, ANN) as ann:
+            for client in (eve, ann):
+                with pytest.raises(Refused, match=HELD):
+                    client.create("vault")
+            eve.create("freed")
+            ann.publish("inbox/ann", "secret")
+
+
+def test_a_node_that_was_down_during_the_deletion_holds_the_name(tmp_path):
+    with Cluster(2, *auth_flags(tmp_path), token=ROOT) as cluster, live(cluster[0], ANN) as ann:
+        ann.create("vault", permission=OWNER_ONLY)
+        cluster.await_equal_vectors()
+        cluster[1].stop()
+        ann.ask("destroy-topic", topicName="vault")
+        cluster[1].start()
+        cluster.await_equal_vectors()
+        cluster[1].stop()
+        with live(cluster[1].start(), EVE) as eve, pytest.raises(Refused, match=HELD):
+            eve.create("vault")
+
+
+def test_turning_holds_off_restores_the_older_checkpoint_format(tmp_path):
+    def checkpoint_version():
+        (file,) = node.data.rglob("checkpoint-*.roost")
+        return int.from_bytes(file.read_bytes()[8:12])
+
+    with Cluster(1, *auth_flags(tmp_path), token=ROOT) as cluster:
+        (node,) = cluster
+        create_and_delete(cluster, "vault")
+        node.stop()
+        assert checkpoint_version() == 7
+        node.environment["ROOST_NAME_HOLD_SECONDS"] = "0"
+        node.start().stop()
+        assert checkpoint_version() < 7
+        with live(node.start(), EVE) as eve:
+            eve.create("vault")

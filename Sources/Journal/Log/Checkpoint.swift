@@ -6,6 +6,7 @@ import Model
 /// snapshot preserves the state that came from them.
 struct Checkpoint: Sendable {
     var registry = Registry()
+    var holds: [NameHold] = []
     var vector = VersionVector()
     /// The last known offset of every partition, sorted by topic.
     var heads = PagedArray<Head>()
@@ -30,10 +31,11 @@ struct Checkpoint: Sendable {
     /// - Version 4 adds the name hashes of deleted topics.
     /// - Version 5 adds the topic's owner to each settings change.
     /// - Version 6 adds the readers of schedules.
+    /// - Version 7 adds the held names of deleted private topics.
     ///
     /// The encoder writes the oldest version that can hold the content, so older builds can read the file until the
     /// cluster uses a newer feature.
-    static let version: UInt8 = 6
+    static let version: UInt8 = 7
     fileprivate static let magic: [UInt8] = Array("ROOSTCHK".utf8)
 
     static func name(of sequence: UInt64) -> String { "checkpoint-\(hexadecimal(sequence, digits: 16)).roost" }
@@ -47,6 +49,7 @@ struct Checkpoint: Sendable {
 
     /// The oldest format version that can represent this checkpoint.
     private var lowestVersion: UInt8 {
+        if !holds.isEmpty { return 7 }
         if registry.liveSchedules.contains(where: { $0.readers != nil }) { return 6 }
         if registry.entries.contains(where: \.hasOwnersInChanges) { return 5 }
         return registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
@@ -75,6 +78,10 @@ struct Checkpoint: Sendable {
         for (origin, time) in lastTimes.sorted(by: { $0.key < $1.key }) {
             writer.origin(origin)
             writer.u64(time.rawValue)
+        }
+        if version > 6 {
+            writer.varint(UInt64(holds.count))
+            for hold in holds { hold.encode(into: &writer) }
         }
         return EncodedCheckpoint(
             version: version, beforeTopics: beforeTopics, topics: registry.sortedEntries, beforeHeads: beforeHeads,
@@ -106,6 +113,11 @@ struct Checkpoint: Sendable {
         }
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             checkpoint.lastTimes[try reader.origin()] = HybridTime(rawValue: try reader.u64())
+        }
+        if found > 6 {
+            for _ in 0..<(try reader.count(upTo: reader.remaining)) {
+                checkpoint.holds.append(try NameHold(from: &reader))
+            }
         }
         try reader.requireEnd()
         return checkpoint

@@ -169,7 +169,7 @@ extension Log {
             registry.merge(change, stamp: Stamp(time: record.time, origin: record.origin))
             segments[number].systemBytes += size
         case .purge(let purge):
-            merge(purge)
+            merge(purge, madeAt: record.time)
             segments[number].systemBytes += size
         }
     }
@@ -241,7 +241,9 @@ extension Log {
     /// Applies a topic change to the registry, and drops the indexes of the generations that it ends.
     mutating func merge(_ change: TopicChange, stamp: Stamp) {
         let known: UInt64 = registry.entry(change.name)?.revision ?? 0
-        if let transition = registry.merge(change, stamp: stamp), let before = transition.before {
+        let transition = registry.merge(change, stamp: stamp)
+        if let transition { heldNames.apply(transition, madeAt: stamp.time.wall, now: lastKnownTime) }
+        if let transition, let before = transition.before {
             dropIfEnded(TopicGeneration(name: before.name, generation: before.generation))
             // A creation can replace the retention too, when it wins a merge. The loser's limits must not apply then.
             if case .changed(_, _, let revision, _, _) = change {
@@ -252,8 +254,9 @@ extension Log {
     }
 
     /// Applies a purge record to the registry, and drops the indexes of the generations that it ends.
-    mutating func merge(_ purge: PurgeRecord) {
-        if let before = registry.merge(purge)?.before {
+    mutating func merge(_ purge: PurgeRecord, madeAt time: HybridTime) {
+        if let transition = registry.merge(purge), let before = transition.before {
+            heldNames.apply(transition, madeAt: time.wall, now: lastKnownTime)
             dropIfEnded(TopicGeneration(name: before.name, generation: before.generation))
         }
         for key in earlyGenerations.removeEnded(by: purge, in: registry) { dropIfEnded(key) }

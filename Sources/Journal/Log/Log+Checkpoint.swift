@@ -17,6 +17,7 @@ extension Log {
     func checkpoint(durable: LogLocation) -> Checkpoint {
         var checkpoint = Checkpoint()
         checkpoint.registry = registry
+        checkpoint.holds = heldNames.snapshot(at: lastKnownTime)
         checkpoint.vector = vector
         checkpoint.forgotten = epochs.forgotten
         checkpoint.lastTimes = epochs.lastTimes

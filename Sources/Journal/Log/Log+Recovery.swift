@@ -15,7 +15,7 @@ extension Log {
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
-        var recovery = Recovery(log: Log(storage: storage, settings: settings), now: now)
+        var recovery = Recovery(log: Log(storage: storage, settings: settings, at: now), now: now)
         try recovery.run()
         return (recovery.log, recovery.recovered)
     }
@@ -128,6 +128,7 @@ struct Recovery {
                 continue
             }
             log.registry = checkpoint.registry
+            log.heldNames.restore(checkpoint.holds)
             log.vector = checkpoint.vector
             log.epochs = Epochs(forgotten: checkpoint.forgotten)
             log.appendedThrough = checkpoint.lastSequence
@@ -280,6 +281,7 @@ struct Recovery {
         recovered.lastSequence = log.appendedThrough
         recovered.vector = log.vector
         recovered.registry = log.registry
+        recovered.heldNames = log.heldNames
         recovered.forgotten = log.epochs.forgotten
         for (origin, time) in log.epochs.lastTimes {
             recovered.lastTimes[origin.node] = max(recovered.lastTimes[origin.node] ?? .zero, time)

@@ -21,6 +21,7 @@ package struct Log: Sendable {
     var ringUsage: RingUsage
     /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
+    var heldNames: HeldNames
     /// The position of the last appended record in each journal. A journal is a numbered sequence of records. Each node
     /// process writes one journal for each group of topics.
     package internal(set) var vector = VersionVector()
@@ -32,6 +33,7 @@ package struct Log: Sendable {
     /// The current time, which the owner sets before it appends. If it is nil, a change of retention takes effect only
     /// with the next read or compaction.
     package var appendTime: WallTime?
+    private let openTime: WallTime?
     /// Known damage, and the records received to repair it.
     var repairs = Repairs()
     /// The progress of the scrub, which reads the segments in the background to find damage.
@@ -39,15 +41,20 @@ package struct Log: Sendable {
     /// Disk space set aside for when the disk is full.
     var reserve: DiskReserve
 
-    init(storage: any Storage, settings: LogSettings) {
+    init(storage: any Storage, settings: LogSettings, at now: WallTime? = nil) {
         precondition(settings.segmentBytes <= 1 << 30, "byte offsets in a segment must fit into 32 bits")
         self.storage = storage
         self.settings = settings
+        openTime = now
+        heldNames = HeldNames(duration: settings.nameHold)
         salt = settings.salt
         ringUsage = RingUsage(limit: settings.ringsBytes)
         reserve = DiskReserve(size: settings.reserveBytes)
         topics = MessageIndexes(deduplication: MessageIndex.Deduplication(window: settings.duplicateWindow))
     }
+
+    /// The time of the last append, or else of the log's opening. It is zero if the owner has given neither.
+    var lastKnownTime: WallTime { appendTime ?? openTime ?? WallTime(milliseconds: 0) }
 
     /// How duplicates of a message are recognized.
     var deduplication: MessageIndex.Deduplication { topics.empty.deduplication }

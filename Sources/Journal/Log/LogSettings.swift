@@ -26,6 +26,8 @@ package struct LogSettings: Sendable {
     /// that process's last record. The log remembers the offsets for longer if it still holds a message from that
     /// process.
     package var epochMemory: Duration = .seconds(90 * 86_400)
+    /// How long the name of a deleted private topic is held for its owner; default not at all. See ``HeldNames``.
+    package var nameHold: Duration = .zero
     /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:
     /// no reserve.
     package var reserveBytes = 0

@@ -7,6 +7,7 @@ package struct Recovered: Sendable {
     package var vector = VersionVector()
     package var registry = Registry()
     package var topicWriters = TopicWriters()
+    package var heldNames = HeldNames(duration: .zero)
     /// The last offset of every partition, by topic. If a topic was deleted and created again, only its new partitions
     /// are included.
     package var heads: [TopicName: Cursor] = [:]

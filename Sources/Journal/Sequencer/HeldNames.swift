@@ -5,6 +5,8 @@ import Model
 ///
 /// Clients address a topic by name. After its deletion, messages may still be on their way, and clients that were
 /// offline may resume. They must not reach a topic that other users can read.
+///
+/// As with the registry, the sequencer and the log each have a copy. The log saves its copy in checkpoints.
 package struct HeldNames: Sendable {
     /// Who has chosen the permission mask of a new topic.
     package enum Chooser: Sendable {
@@ -14,24 +16,15 @@ package struct HeldNames: Sendable {
         case admin
     }
 
-    private struct Hold {
-        let owner: NameHash
-        let permission: PermissionMask
-        /// A hash of the topic's user groups.
-        let groups: Int
-        let kind: TopicDefinition.Kind
-        let end: WallTime
-    }
-
     /// The soft limit on holds. Beyond it, only owners with few holds get more. No hold ends early to make room.
     package static let limit = 16_384
 
     private let duration: Duration
-    private var holds: [NameHash: Hold] = [:]
+    private var holds: [NameHold.Digest: NameHold] = [:]
     /// All holds in order of arrival, including those that a new topic has ended.
-    private var order = Deque<(name: NameHash, hold: Hold)>()
+    private var order = Deque<NameHold>()
     /// The number of each owner's entries in `order`.
-    private var counts: [NameHash: Int] = [:]
+    private var counts: [NameHold.Digest: Int] = [:]
 
     /// - Parameter duration: how long a name is held after the deletion; zero for not at all.
     package init(duration: Duration) { self.duration = duration }
@@ -42,41 +35,53 @@ package struct HeldNames: Sendable {
     package mutating func apply(_ transition: TopicTransition, madeAt time: WallTime, now: WallTime) {
         removeExpired(at: now)
         guard let topic = transition.before, transition.after == nil else {
-            if !holds.isEmpty, transition.after != nil { holds[NameHash(of: transition.name.text)] = nil }
+            if !holds.isEmpty, transition.before == nil { holds[NameHold.Digest(of: [transition.name.text])] = nil }
             return
         }
-        let end: WallTime = min(time, now) + duration
         // All anonymous clients count as one owner, and no ordinary user can create a system topic.
-        guard now < end, topic.settings.permission.isPrivate, !topic.owner.isEmpty, !topic.name.isSystem else { return }
-        let (name, owner) = (NameHash(of: topic.name.text), NameHash(of: topic.owner))
-        guard order.count < Self.limit + reserve(beyond: Self.limit, forUserWith: counts[owner] ?? 0) else { return }
-        let hold = Hold(
-            owner: owner, permission: topic.settings.permission, groups: topic.groups.hashValue, kind: topic.kind,
-            end: end)
-        holds[name] = hold
-        order.append((name, hold))
-        counts[owner, default: 0] += 1
+        guard topic.settings.permission.isPrivate, !topic.owner.isEmpty, !topic.name.isSystem else { return }
+        let hold = NameHold(topic, deletedAt: min(time, now))
+        let room: Int = Self.limit + reserve(beyond: Self.limit, forUserWith: counts[hold.owner] ?? 0)
+        if order.count < room, !hasExpired(hold, at: now) { append(hold) }
     }
 
     /// Whether a new topic may have its name.
     package func allows(_ topic: TopicDefinition, chosenBy chooser: Chooser, at now: WallTime) -> Bool {
-        guard !holds.isEmpty, let hold = holds[NameHash(of: topic.name.text)], now < hold.end else { return true }
-        let isSameOwner: Bool = hold.owner == NameHash(of: topic.owner)
+        guard !holds.isEmpty, let hold = holds[NameHold.Digest(of: [topic.name.text])], !hasExpired(hold, at: now)
+        else { return true }
         switch chooser {
-        case .nobody:
-            let permission = topic.settings.permission
-            // A stream in place of a table would show private rows to the whole group.
-            let isSameForGroups: Bool = hold.groups == topic.groups.hashValue && hold.kind == topic.kind
-            return isSameOwner && hold.permission.covers(permission) && (permission.group.isEmpty || isSameForGroups)
-        case .owner: return isSameOwner
+        case .nobody: return hold.covers(topic)
+        case .owner: return hold.hasSameOwner(as: topic)
         case .admin: return true
         }
     }
 
+    /// The holds to save in a checkpoint, oldest first.
+    func snapshot(at now: WallTime) -> [NameHold] {
+        Array(order).filter { isCurrent($0) && !hasExpired($0, at: now) }
+    }
+
+    /// Adds the holds from a checkpoint. They get the current duration, so a duration of zero discards them.
+    mutating func restore(_ saved: [NameHold]) {
+        guard duration > .zero else { return }
+        for hold in saved { append(hold) }
+    }
+
+    private mutating func append(_ hold: NameHold) {
+        holds[hold.name] = hold
+        order.append(hold)
+        counts[hold.owner, default: 0] += 1
+    }
+
+    private func hasExpired(_ hold: NameHold, at now: WallTime) -> Bool { hold.deletionTime + duration <= now }
+
+    /// False if a new topic has ended this hold.
+    private func isCurrent(_ hold: NameHold) -> Bool { holds[hold.name]?.deletionTime == hold.deletionTime }
+
     private mutating func removeExpired(at now: WallTime) {
-        while let (name, hold) = order.first, hold.end <= now {
+        while let hold = order.first, hasExpired(hold, at: now) {
             order.removeFirst()
-            if holds[name]?.end == hold.end { holds[name] = nil }
+            if isCurrent(hold) { holds[hold.name] = nil }
             let count: Int = counts[hold.owner, default: 1] - 1
             counts[hold.owner] = count > 0 ? count : nil
         }

@@ -53,7 +53,7 @@ package struct Sequencer: Sendable {
         rows = RowHeads(start.rows, limit: settings.rows)
         deferredDeletions = DeferredDeletions(settings: settings)
         deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
-        heldNames = HeldNames(duration: settings.nameHold)
+        heldNames = start.heldNames
         for key in start.heads.keys { earlyGenerations.track(key, in: start.registry) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(

@@ -10,6 +10,7 @@ package struct SequencerStart: Sendable {
     package var vector: VersionVector
     package var registry: Registry
     var topicWriters = TopicWriters()
+    var heldNames = HeldNames(duration: .zero)
     /// The last offset of every partition, by topic and generation. None belongs to ``origin``, whose epoch is new.
     package var heads = CompactDictionary<TopicGeneration, Heads>()
     /// The timestamp of the newest record that this node has ever written, even before a restart.
@@ -25,6 +26,7 @@ package struct SequencerStart: Sendable {
             origin: origin, sequence: recovered.lastSequence, vector: recovered.vector, registry: recovered.registry,
             time: recovered.lastTimes[origin.node] ?? .zero, recent: recovered.recent)
         topicWriters = recovered.topicWriters
+        heldNames = recovered.heldNames
         rows = recovered.rows
         for (name, cursor) in recovered.heads {
             for (partition, offset) in cursor.offsets {
@@ -97,8 +99,6 @@ package struct SequencerSettings: Sendable {
     /// limit, the node slows down users who delete many topics: they must wait a while before they can create a topic
     /// with a new name.
     package var deletedNameBytes: Int?
-    /// How long the name of a deleted private topic is held for its owner; default not at all. See ``HeldNames``.
-    package var nameHold: Duration = .zero
 
     package init() {}
 }

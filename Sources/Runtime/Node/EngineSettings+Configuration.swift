@@ -19,7 +19,7 @@ extension EngineSettings {
             loops: configuration.loops, messageLimit: configuration.limits.messageBytes,
             replicas: configuration.replicas)
         versions = configuration.wireVersions
-        sequencer.nameHold = configuration.nameHold
+        log.nameHold = configuration.nameHold
         if let shares = configuration.memoryShares {
             (sequencer.rows, sequencer.deletedNameBytes) = (shares.rows, shares.deletedNameBytes)
             logThread.indexBytes = shares.indexBytes

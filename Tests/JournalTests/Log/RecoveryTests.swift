@@ -155,7 +155,7 @@ struct RecoveryTests {
                 newer.replaceSubrange(12..<16, with: checksum.bytes)
             }
             let other = MemoryStorage(storage.contents.merging([name: newer]) { $1 })
-            let known: UInt8 = name.hasPrefix("log") ? 1 : 6
+            let known: UInt8 = name.hasPrefix("log") ? 1 : 7
             let expected = LogError.format(file: name, .unknownVersion(found: 9, known: known))
             #expect(throws: expected) { _ = try Log.open(other) }
             #expect(expected.description.contains("9") && expected.description.contains("\(known)"))

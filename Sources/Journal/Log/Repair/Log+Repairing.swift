@@ -258,7 +258,7 @@ extension Log {
             case .departure(let departure):
                 registry.merge(departure, stamp: Stamp(time: record.time, origin: record.origin))
             case .schedule(let change): registry.merge(change, stamp: Stamp(time: record.time, origin: record.origin))
-            case .purge(let purge): merge(purge)
+            case .purge(let purge): merge(purge, madeAt: record.time)
             }
         }
     }
