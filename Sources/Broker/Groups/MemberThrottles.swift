@@ -74,6 +74,8 @@ struct MemberThrottles {
     mutating func remove(_ session: String) {
         throttles[session] = nil
         deadlines.cancel(session)
+        throttles.shrinkIfSparse()
+        deadlines.shrinkIfSparse()
         if throttles.isEmpty { self = MemberThrottles() }  // frees the spare capacity
     }
 }

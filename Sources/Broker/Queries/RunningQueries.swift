@@ -105,6 +105,7 @@ package struct RunningQueries {
         guard let query = running.removeValue(forKey: id) else { return nil }
         for topic in query.topics {
             readers[topic.name]?.remove(id)
+            readers[topic.name]?.shrinkIfSparse()
             if readers[topic.name]?.isEmpty == true { readers[topic.name] = nil }
         }
         clients[query.connection]?.running.removeAll { $0 == id }

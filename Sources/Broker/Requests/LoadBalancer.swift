@@ -87,8 +87,9 @@ struct LoadBalancer<Member: Assignee> {
         else {
             return
         }
-        if !before.isUnavailable { unrank(before.address, before.load) }
+        // Rank first. Otherwise the levels below the busiest member would be freed and rebuilt for every change.
         if !isUnavailable { rank(before.address, load) }
+        if !before.isUnavailable { unrank(before.address, before.load) }
     }
 
     /// Chooses the least loaded member for which `accepts` returns true.
@@ -125,6 +126,8 @@ struct LoadBalancer<Member: Assignee> {
 private struct Ranks {
     /// The maximum number of sessions to check in one search.
     private static let candidates = 100
+    /// The lowest levels stay when they are empty, so that a light load allocates no memory.
+    private static let keptLevels = 4
 
     private var levels: [ArrivalList<String>] = []
     /// No session has a load below this value. The search for the least loaded session starts at `levels[lowest]`.
@@ -143,6 +146,8 @@ private struct Ranks {
             levels = []
             lowest = 0
         }
+        while levels.count > Self.keptLevels, levels[levels.count - 1].isEmpty { levels.removeLast() }
+        levels.shrinkIfSparse()
     }
 
     mutating func freeSpareCapacity() {

@@ -44,6 +44,11 @@ struct DeadlineQueue<Element: Hashable> {
         if let heapIndex = heapIndexes.discard(element) { remove(at: heapIndex) }
     }
 
+    mutating func shrinkIfSparse() {
+        heap.shrinkIfSparse()
+        heapIndexes.shrinkIfSparse()
+    }
+
     /// Removes and returns all elements that are due, earliest first.
     ///
     /// Elements scheduled while the caller processes the result are left for the next call, even if they are already

@@ -8,7 +8,7 @@ struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
     /// The items, grouped by their rounded expiry time. Each set has one timer. An empty set is kept until its timer
-    /// fires, so that a new item with the same time can reuse the timer.
+    /// fires, so that a new item with the same time can reuse the timer. It must not keep its capacity that long.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
@@ -36,7 +36,11 @@ struct Expiries {
         return time
     }
 
-    mutating func remove(_ item: Item, at time: MonotonicTime) { buckets[Self.rounded(time)]?.remove(item) }
+    mutating func remove(_ item: Item, at time: MonotonicTime) {
+        guard let index = buckets.index(forKey: Self.rounded(time)) else { return }
+        buckets.values[index].remove(item)
+        if buckets.values[index].isEmpty { buckets.values[index] = [] } else { buckets.values[index].shrinkIfSparse() }
+    }
 
     /// Removes and returns the items that expire at `time`, in a deterministic order. `time` must be a value that
     /// ``insert(_:at:)`` returned.

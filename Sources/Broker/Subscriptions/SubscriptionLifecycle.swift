@@ -229,6 +229,7 @@ final class SubscriptionLifecycle {
                     forKey: name)
             else { continue }
             context.sessions[sessionIndex].pendingCursorEntries -= 1 + cursor.entryCount
+            context.sessions[sessionIndex].subscriptions[filter]?.pendingCursors.shrinkIfSparse()
             found.append((filter, cursor))
         }
         return found.max(by: { $0.filter < $1.filter })?.cursor

@@ -166,6 +166,7 @@ package struct Subscriptions {
         if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
         if let sessionIndex = sessions.index(of: task.connection) {
             sessions[sessionIndex].tasks[task.filter]?.remove(id)
+            sessions[sessionIndex].tasks[task.filter]?.shrinkIfSparse()
             if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
                 sessions[sessionIndex].tasks[task.filter] = nil
             }

@@ -28,6 +28,7 @@ struct TopicNames {
         guard let (piece, index) = location(of: name) else { return }
         count -= 1
         pieces[piece].remove(at: index)
+        pieces[piece].shrinkIfSparse()
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
     }
 

@@ -42,6 +42,7 @@ struct SetAsideDeliveries {
     mutating func remove(_ delivery: PendingDelivery) -> Bool {
         guard count > 0, let index = topics[delivery.topic]?.ids.firstIndex(of: delivery.id) else { return false }
         topics[existing: delivery.topic].ids.remove(at: index)
+        topics[existing: delivery.topic].ids.shrinkIfSparse()
         topics[existing: delivery.topic].weight -= Self.weight(of: delivery)
         if topics[existing: delivery.topic].ids.isEmpty { topics[delivery.topic] = nil }
         topics.shrinkIfSparse()
@@ -55,6 +56,7 @@ struct SetAsideDeliveries {
         let ids = ids(of: topic)
         count -= ids.count
         if let topic { weight -= topics.removeValue(forKey: topic)?.weight ?? 0 } else { (topics, weight) = ([:], 0) }
+        topics.shrinkIfSparse()
         return ids
     }
 }
