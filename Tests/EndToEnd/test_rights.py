@@ -291,3 +291,20 @@ def test_requests_right_after_a_new_token_run_as_the_new_user(node, form):
         wire.socket.sendall(b"".join(masked(0x81, json.dumps(each).encode()) for each in requests))
         wire.answer(2)
     assert (status(node, name, ann), status(node, name, eve)) == (200, 403)
+
+
+@pytest.mark.parametrize("shift", [0, 14], ids=["guest", "group"])
+def test_the_right_to_delete_rows_does_not_open_a_private_table(node, topic, shift):
+    owner_only, write_rows, read = 127 << 7, (4 | 8 | 16) << shift, 2 << shift
+    ann_token, eve_token = (token(name, ["user"], groups=["staff"]) for name in ("ann", "eve"))
+    opened = owner_only | write_rows | read
+    with live(node, ann_token) as ann, live(node, eve_token) as eve:
+        ann.create(topic, kind="table", permission=owner_only | write_rows)
+        for method in ("set-topic", "set-topic-permission"):
+            with pytest.raises(Refused, match="PERMISSION_DENIED.*right to read"):
+                eve.ask(method, topicName=topic, permission=opened)
+        assert status(node, topic, eve_token) == 403
+        # A reader may change the mask, and so may an owner who cannot read.
+        ann.ask("set-topic", topicName=topic, permission=opened)
+        eve.ask("set-topic", topicName=topic, permission=16 << 7)
+        ann.ask("set-topic", topicName=topic, permission=owner_only)

@@ -211,6 +211,14 @@ package struct AccessPolicy: Equatable, Sendable {
         return nil
     }
 
+    /// The reason why `principal`, who may manage a topic, may not set its permission mask; nil if it may.
+    ///
+    /// One bit of the mask allows both deleting rows and managing the topic. That bit must not lead to reading.
+    func maskChangeRefusal(of topic: TopicDefinition, for principal: Principal) -> Refusal? {
+        if isAdmin(principal) || topic.isOwned(by: principal) || topic.allows(.read, principal) { return nil }
+        return .permissionDenied(action: "set permissions without the right to read", topic: topic.name.text)
+    }
+
     /// Explains to operators why `principal` may not perform `action`. If the principal lacks a suitable role, the text
     /// lists roles that would allow the action. Returns nil if the action is allowed.
     func obstacle(
@@ -433,7 +441,7 @@ extension TopicDefinition {
         return rights
     }
 
-    private func isOwned(by principal: Principal) -> Bool {
+    fileprivate func isOwned(by principal: Principal) -> Bool {
         hasOwner(principal.user) && !principal.isForeign
             && (!principal.isAnonymous || hasGroup(Self.anonymousGroup))
     }

@@ -213,6 +213,9 @@ package final class TopicHandler {
             return turn.refuse(refusal, context.sessions[sessionIndex].connection, reference)
         }
         let (definition, principal) = (context.topics[topic].definition, context.sessions[sessionIndex].principal)
+        if permission != nil, let refusal = context.access.maskChangeRefusal(of: definition, for: principal) {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
         let isOwner = principal.user == definition.owner && !principal.isAnonymous && !principal.isForeign
         let result = context.ledger.changeTopic(
             name, retention: retention, permission: permission, authorizedBy: definition,
