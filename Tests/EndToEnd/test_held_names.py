@@ -85,17 +85,27 @@ def test_holds_survive_restarts(tmp_path, endings):
             ann.publish("inbox/ann", "secret")
 
 
-def test_a_node_that_was_down_during_the_deletion_holds_the_name(tmp_path):
-    with Cluster(2, *auth_flags(tmp_path), token=ROOT) as cluster, live(cluster[0], ANN) as ann:
-        ann.create("vault", permission=OWNER_ONLY)
-        cluster.await_equal_vectors()
-        cluster[1].stop()
-        ann.ask("destroy-topic", topicName="vault")
-        cluster[1].start()
-        cluster.await_equal_vectors()
-        cluster[1].stop()
-        with live(cluster[1].start(), EVE) as eve, pytest.raises(Refused, match=HELD):
-            eve.create("vault")
+def test_a_node_that_was_down_holds_the_name_whichever_journal_it_gets_first(tmp_path):
+    with Cluster(3, *auth_flags(tmp_path), token=ROOT) as cluster:
+        late = cluster[2]
+        with live(cluster[0], ANN) as left, live(cluster[1], ANN) as right:
+            routes = {"there": (left, right), "back": (right, left)}
+            for route in routes:
+                left.create(f"closed/{route}")
+            cluster.await_equal_vectors()
+            late.stop()
+            for route, (first, second) in routes.items():
+                first.create(f"created/{route}", permission=OWNER_ONLY)
+                first.ask("set-topic", topicName=f"closed/{route}", permission=OWNER_ONLY)
+                second.ask("destroy-topic", topicName=f"created/{route}")
+                second.ask("destroy-topic", topicName=f"closed/{route}")
+        for _ in range(2):
+            late.start()
+            cluster.await_equal_vectors()
+            for name in ("created/there", "created/back", "closed/there", "closed/back"):
+                with live(late, EVE) as eve, pytest.raises(Refused, match=HELD):
+                    eve.create(name)
+            late.stop()
 
 
 def test_turning_holds_off_restores_the_older_checkpoint_format(tmp_path):

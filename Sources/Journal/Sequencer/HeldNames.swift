@@ -29,18 +29,24 @@ package struct HeldNames: Sendable {
     /// - Parameter duration: how long a name is held after the deletion; zero for not at all.
     package init(duration: Duration) { self.duration = duration }
 
+    /// Whether deleting this topic should start a hold.
+    func protects(_ topic: TopicDefinition) -> Bool {
+        // All anonymous clients count as one owner, and no ordinary user can create a system topic.
+        duration > .zero && topic.settings.permission.isPrivate && !topic.owner.isEmpty && !topic.name.isSystem
+    }
+
     /// Starts a hold if a private topic was deleted, or ends one if a topic was created.
     ///
-    /// - Parameter time: when the change was made, possibly on another node.
+    /// - Parameter time: when the change was made, possibly on another node. A deletion in a snapshot has the time
+    ///   zero, so its hold starts now.
     package mutating func apply(_ transition: TopicTransition, madeAt time: WallTime, now: WallTime) {
         removeExpired(at: now)
         guard let topic = transition.before, transition.after == nil else {
             if !holds.isEmpty, transition.before == nil { holds[NameHold.Digest(of: [transition.name.text])] = nil }
             return
         }
-        // All anonymous clients count as one owner, and no ordinary user can create a system topic.
-        guard topic.settings.permission.isPrivate, !topic.owner.isEmpty, !topic.name.isSystem else { return }
-        let hold = NameHold(topic, deletedAt: min(time, now))
+        guard protects(topic) else { return }
+        let hold = NameHold(topic, deletedAt: time.milliseconds == 0 ? now : min(time, now))
         let room: Int = Self.limit + reserve(beyond: Self.limit, forUserWith: counts[hold.owner] ?? 0)
         if order.count < room, !hasExpired(hold, at: now) { append(hold) }
     }

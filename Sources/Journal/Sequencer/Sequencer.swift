@@ -338,6 +338,7 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
+        if heldNames.protects(topic) { restateDefinition(of: topic, at: wall, into: &batch) }
         // Write the registry's spelling of the name. The caller's `name` may be the same text in different Unicode
         // bytes, and would then have a different hash. The hash matters because nodes use it to look up deleted topics
         // after a purge.
@@ -668,17 +669,37 @@ package struct Sequencer: Sendable {
         // No node may find the name of a replaced topic unused, so copy the new topic first. A dead-letter topic is the
         // exception: it must not arrive before the deletion of an earlier source (see `create`).
         if let next = registry.topic(topic.name), topic.name.deadLetterSource == nil {
-            // The earliest creation wins, and that must remain the original, even if its node's clock is ahead.
-            guard next.created <= clock.last else { return }
-            _ = write(
-                .created(
-                    next.name, generation: next.generation, kind: next.kind, durability: next.durability,
-                    owner: next.owner, groups: next.groups, settings: next.settings),
-                at: wall, into: &batch)
+            guard restateCreation(of: next, at: wall, into: &batch) else { return }
             // An older build would go back to any generation in between whose creation arrives later.
             ended = registry.ended(topic.name)
         }
         _ = write(.destroyed(topic.name, generation: ended), at: wall, into: &batch)
+    }
+
+    /// Copies a topic's creation and its last change, if they are in other journals.
+    ///
+    /// A peer can get this node's journal first. It must still learn whose topic ends there (see ``HeldNames``).
+    private mutating func restateDefinition(
+        of topic: TopicDefinition, at wall: WallTime, into batch: inout [Sequenced]
+    ) {
+        if topic.creator != origin { _ = restateCreation(of: topic, at: wall, into: &batch) }
+        guard let last = registry.entries[topic.name]?.lastChange, last.stamp.origin != origin else { return }
+        let copy = TopicChange.changed(
+            topic.name, generation: topic.generation, revision: last.revision, settings: last.value, owner: last.owner)
+        _ = write(copy, at: wall, into: &batch)
+    }
+
+    /// Writes a copy of a topic's creation, with the current settings. Returns false if that would not be safe.
+    private mutating func restateCreation(
+        of topic: TopicDefinition, at wall: WallTime, into batch: inout [Sequenced]
+    ) -> Bool {
+        // The earliest creation wins, and that must remain the original, even if its node's clock is ahead.
+        guard topic.created <= clock.last else { return false }
+        let copy = TopicChange.created(
+            topic.name, generation: topic.generation, kind: topic.kind, durability: topic.durability,
+            owner: topic.owner, groups: topic.groups, settings: topic.settings)
+        _ = write(copy, at: wall, into: &batch)
+        return true
     }
 
     /// Whether a peer's message is delivered on this node.

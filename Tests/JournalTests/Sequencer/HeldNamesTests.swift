@@ -6,7 +6,7 @@ import Testing
 final class HeldNamesTests {
     private var names = HeldNames(duration: .seconds(60))
 
-    private func time(_ second: Int64) -> WallTime { WallTime(milliseconds: 1_000 * second) }
+    private func time(_ second: Int64) -> WallTime { WallTime(milliseconds: 1_000 * second + 1) }
 
     private func definition(
         _ name: String, _ owner: String, _ permission: PermissionMask, kind: TopicDefinition.Kind = .stream,
@@ -48,6 +48,16 @@ final class HeldNamesTests {
             try isFree("early", at: 90),
         ]
         #expect(results == [false, true, false, true])
+    }
+
+    @Test("is held from the arrival of a deletion in a snapshot")
+    func snapshot() throws {
+        let topic = try definition("vault", "ann", .ownerOnly)
+        let deletion = TopicTransition(name: topic.name, before: topic, after: nil)
+        let stamp: Stamp = TopicEntry(name: topic.name, ended: 1).snapshotChanges[0].stamp
+        names.apply(deletion, madeAt: stamp.time.wall, now: time(1_000))
+        let results: [Bool] = [try isFree(at: 1_059), try isFree(at: 1_060)]
+        #expect(results == [false, true])
     }
 
     @Test("goes to a topic with a default mask only if that has no new readers")
