@@ -338,7 +338,11 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
-        if heldNames.protects(topic) { restateDefinition(of: topic, at: wall, into: &batch) }
+        if heldNames.protects(topic), let entry = registry.entries[name] {
+            // A peer may get this node's journal first. To hold the name, it must know the topic's owner and mask.
+            if topic.creator != origin { _ = restateCreation(of: topic, at: wall, into: &batch) }
+            restateSettings(of: entry, at: wall, into: &batch)
+        }
         // Write the registry's spelling of the name. The caller's `name` may be the same text in different Unicode
         // bytes, and would then have a different hash. The hash matters because nodes use it to look up deleted topics
         // after a purge.
@@ -674,19 +678,6 @@ package struct Sequencer: Sendable {
             ended = registry.ended(topic.name)
         }
         _ = write(.destroyed(topic.name, generation: ended), at: wall, into: &batch)
-    }
-
-    /// Copies a topic's creation and its last change, if they are in other journals.
-    ///
-    /// A peer can get this node's journal first. It must still learn whose topic ends there (see ``HeldNames``).
-    private mutating func restateDefinition(
-        of topic: TopicDefinition, at wall: WallTime, into batch: inout [Sequenced]
-    ) {
-        if topic.creator != origin { _ = restateCreation(of: topic, at: wall, into: &batch) }
-        guard let last = registry.entries[topic.name]?.lastChange, last.stamp.origin != origin else { return }
-        let copy = TopicChange.changed(
-            topic.name, generation: topic.generation, revision: last.revision, settings: last.value, owner: last.owner)
-        _ = write(copy, at: wall, into: &batch)
     }
 
     /// Writes a copy of a topic's creation, with the current settings. Returns false if that would not be safe.
