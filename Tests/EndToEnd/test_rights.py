@@ -303,8 +303,18 @@ def test_the_right_to_delete_rows_does_not_open_a_private_table(node, topic, shi
         for method in ("set-topic", "set-topic-permission"):
             with pytest.raises(Refused, match="PERMISSION_DENIED.*right to read"):
                 eve.ask(method, topicName=topic, permission=opened)
+        assert node.call("PUT", f"/api/v1/topics/{topic}", {"permission": opened}, eve_token)[0] == 403
         assert status(node, topic, eve_token) == 403
         # A reader may change the mask, and so may an owner who cannot read.
         ann.ask("set-topic", topicName=topic, permission=opened)
         eve.ask("set-topic", topicName=topic, permission=16 << 7)
         ann.ask("set-topic", topicName=topic, permission=owner_only)
+
+
+def test_a_token_that_may_manage_but_not_read_cannot_open_the_topic_of_another_user(node, topic):
+    shared = 127 << 7 | 127 << 14
+    with live(node, token("ann", ["user"], groups=["staff"])) as ann:
+        ann.create(topic, permission=shared)
+    eve, path = token("eve", ["user"], groups=["staff"], topics={"manage": ["#"]}), f"/api/v1/topics/{topic}"
+    assert node.call("PUT", path, {"retention": {"messages": 5}}, eve)[0] == 200
+    assert node.call("PUT", path, {"permission": shared | 2}, eve)[0] == 403

@@ -213,10 +213,12 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why `principal`, who may manage a topic, may not set its permission mask; nil if it may.
     ///
-    /// One bit of the mask allows both deleting rows and managing the topic. That bit must not lead to reading.
+    /// The right Delete allows both deleting rows and managing the topic. It must not let users give themselves Read.
     func maskChangeRefusal(of topic: TopicDefinition, for principal: Principal) -> Refusal? {
-        if isAdmin(principal) || topic.isOwned(by: principal) || topic.allows(.read, principal) { return nil }
-        return .permissionDenied(action: "set permissions without the right to read", topic: topic.name.text)
+        if isAdmin(principal) || topic.isOwned(by: principal) { return nil }
+        guard refusal(of: .read, on: topic.name, topic, for: principal) != nil else { return nil }
+        if principal.isAnonymous { return .authenticationRequired }
+        return .permissionDenied(action: "set the mask (this needs the right to read)", topic: topic.name.text)
     }
 
     /// Explains to operators why `principal` may not perform `action`. If the principal lacks a suitable role, the text
