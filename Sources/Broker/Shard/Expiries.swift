@@ -8,7 +8,7 @@ struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
     /// The items, grouped by their rounded expiry time. Each set has one timer. An empty set is kept until its timer
-    /// fires, so that a new item with the same time can reuse the timer. It must not keep its capacity that long.
+    /// fires, so that a new item with the same time can reuse the timer. But it frees its storage at once.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
