@@ -134,3 +134,19 @@ let package = Package(
     ],
     swiftLanguageModes: [.v6]
 )
+
+// SwiftPM recompiles a target only if the module of a direct dependency changes. But a target's code also depends on
+// the layout of types in its indirect dependencies, so an incremental build could produce a program that crashes. To
+// prevent this, make our own modules direct dependencies. Each target must be listed after its dependencies.
+for target in package.targets {
+    let direct = names(in: target.dependencies)
+    let indirect = package.targets.filter { direct.contains($0.name) }.flatMap { names(in: $0.dependencies) }
+    for module in package.targets where module.type == .regular && indirect.contains(module.name) {
+        if !direct.contains(module.name) { target.dependencies.append(.byName(name: module.name)) }
+    }
+}
+
+/// The names of the dependencies that are targets of this package.
+func names(in dependencies: [Target.Dependency]) -> [String] {
+    dependencies.compactMap { if case .byNameItem(let name, _) = $0 { name } else { nil } }
+}
