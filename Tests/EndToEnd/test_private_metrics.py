@@ -1,11 +1,12 @@
 """On a node with authentication, only users who may monitor can read the metrics."""
 
 import http.client
+import signal
 from contextlib import closing
 
 import pytest
 
-from cluster import LIMIT, Cluster
+from cluster import LIMIT, Cluster, eventually
 from test_drain import roost
 from tokens import auth_flags, token
 
@@ -43,6 +44,16 @@ def test_every_spelling_of_the_path_needs_the_right_to_monitor(private, path):
 def test_an_operator_can_make_the_metrics_public(tmp_path):
     with Cluster(1, *auth_flags(tmp_path, "public-metrics: true\n"), token=ROOT) as (node,):
         assert list(statuses(node, "/metrics", [None, USER])) == [200, 200]
+
+
+def test_a_reload_that_turns_on_authentication_makes_the_metrics_private(tmp_path):
+    _, secret, *config_flags = auth_flags(tmp_path, "loops: 1\n")
+    with Cluster(1, *config_flags, token=ROOT) as (node,):
+        assert list(statuses(node, "/metrics", [None])) == [200]
+        auth_flags(tmp_path, f"loops: 1\nauth-secret-file: {secret}\n")
+        node.process.send_signal(signal.SIGHUP)
+        eventually("tokens are required", lambda: 401 in statuses(node, "/api/v1/topics", [None]))
+        assert list(statuses(node, "/metrics", [None, USER, ROOT])) == [401, 403, 200]
 
 
 def test_health_checks_stay_public(private):

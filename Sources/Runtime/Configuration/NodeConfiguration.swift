@@ -90,10 +90,9 @@ package struct NodeConfiguration: Sendable {
     /// single version.
     package let wireVersions: WireVersions
     package let limits: Limits
-    /// Whether anybody may read `/metrics`, even without the right to monitor. The default is false if the node has
-    /// authentication, because the counters reveal the sizes of private messages.
-    package var publicMetrics: Bool { explicitPublicMetrics ?? isOpenToAll }
-    private let explicitPublicMetrics: Bool?
+    /// Whether anybody may read `/metrics`, even without the right to monitor. If nil, the metrics are public only
+    /// while the node has no authentication.
+    package let publicMetrics: Bool?
     /// Whether WebSocket messages are compressed if the client supports it; default true.
     package let compression: Bool
     /// The minimum size in bytes at which a message is compressed; default 256.
@@ -201,7 +200,7 @@ package struct NodeConfiguration: Sendable {
         let version = try reader.number(.testWireVersion, in: Int(known.lowest)...Int(known.highest))
         wireVersions = version.map { WireVersions(UInt8($0)...UInt8($0)) } ?? known
         limits = try Limits(reader)
-        explicitPublicMetrics = try reader.flag(.publicMetrics)
+        publicMetrics = try reader.flag(.publicMetrics)
         compression = try reader.flag(.compression) ?? true
         compressionThreshold = try reader.number(.compressionThreshold, in: 1...1_048_576) ?? 256
         batchedSends =

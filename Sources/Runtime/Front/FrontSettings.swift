@@ -40,8 +40,9 @@ package struct FrontSettings: Sendable {
     package var graphQL = GraphQLLimits()
     /// Whether the endpoints for conformance tests are enabled. Default false.
     package var testEndpoints = false
-    /// Whether anybody may read `/metrics`, even without the right to monitor. Default true.
-    package var publicMetrics = true
+    /// Whether anybody may read `/metrics`, even without the right to monitor. If nil, the metrics are public only
+    /// while the node has no authentication. Default true.
+    package var publicMetrics: Bool? = true
     /// Reads the monotonic clock and the wall clock.
     package var clock: @Sendable () -> Now = systemClock
 

@@ -133,7 +133,7 @@ struct HTTPServing: Sendable {
     private func refusalIfOverLimit(_ request: Request, _ context: RoostContext) -> Response? {
         // Private metrics count too, because verifying a token takes time.
         guard let budget = (context.channel as? HTTPStream)?.budget,
-            RequestBudget.counts(request) || (!settings.publicMetrics && request.uri.path == "/metrics"),
+            RequestBudget.counts(request) || (request.uri.path == "/metrics" && !rest.hasPublicMetrics),
             let delay = budget.charge(at: settings.clock().monotonic)
         else { return nil }
         rest.front(of: context).run { $0.counters[.throttled] += 1 }

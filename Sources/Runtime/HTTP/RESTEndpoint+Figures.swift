@@ -7,6 +7,10 @@ import Model
 
 /// This node's statistics. Requires the right to monitor.
 extension RESTEndpoint {
+    /// Whether anybody may read `/metrics`. The counters reveal the sizes of private messages, so the default follows
+    /// the node's authentication, which a reload can turn on.
+    var hasPublicMetrics: Bool { settings.publicMetrics ?? authentication.value.ignoresTokens }
+
     /// `GET /api/v1/subscribers?topic=…`: how many connections of this node are subscribed to a topic.
     func countSubscribers(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await requireMonitoring(request, context)
@@ -26,7 +30,7 @@ extension RESTEndpoint {
 
     /// `GET /metrics`: the metrics in the Prometheus text format. Anybody may read them if `public-metrics` is true.
     func metrics(_ request: Request, _ context: RoostContext) async throws -> Response {
-        if !settings.publicMetrics { try await requireMonitoring(request, context) }
+        if !hasPublicMetrics { try await requireMonitoring(request, context) }
         let text = await collectors.metrics.next()
         return .content(.ok, Array(text.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
     }
