@@ -603,6 +603,28 @@ def test_a_wrong_token_is_reported_and_can_be_replaced(guarded):
     run(main)
 
 
+def test_a_row_keeps_its_readers_until_it_is_opened_to_everybody(guarded):
+    def connect(user):
+        return Roost(guarded.url, token=token(user, roles=["user"]))
+
+    async def main():
+        async with connect("ann") as ann, connect("bob") as bob:
+
+            async def visible_after(value, readers):
+                await ann.publish("python/rows", {"value": value}, key="row", readers=readers, ack="stored")
+                return [each.data["attributes"]["value"] for each in (await bob.history("python/rows")).messages]
+
+            await ann.create_topic("python/rows", kind="table")
+            assert await visible_after(1, {"users": ["ann"]}) == []
+            assert await visible_after(2, None) == []
+            for mistake in ("ann", ["ann"], {"user": ["ann"]}):
+                with pytest.raises(RoostError, match="readers"):
+                    await visible_after(3, mistake)
+            assert await visible_after(4, "everybody") == [4]
+
+    run(main)
+
+
 def test_errors_of_a_token_function_fail_the_calls(guarded):
     def broken():
         raise ValueError("the login is down")

@@ -9,7 +9,7 @@ import ssl
 import uuid
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Any, Callable, NoReturn
+from typing import Any, Callable, Literal, NoReturn
 
 from .driver import Driver, Reader, Token
 from .errors import RoostError
@@ -205,6 +205,7 @@ class Roost:
         message_id: str | None = None,
         event: str | None = None,
         key: str | None = None,
+        readers: dict[str, list[str]] | Literal["everybody"] | None = None,
         ttl: float | None = None,
         headers: dict[str, str] | None = None,
         except_session: str | None = None,
@@ -219,6 +220,9 @@ class Roost:
         `event` is the event name, and `key` identifies a table row. The message expires after `ttl` seconds. Set
         `message_id` to retry safely after your process restarts. Retries after 5 minutes may cause duplicates.
         The session with the id `except_session` does not receive the message.
+
+        `readers` restricts a table row to some `users` and `groups`, as in `{"users": ["ann"]}`. Pass `"everybody"`
+        to open the row to all who may read the table. By default, the row keeps its readers.
         """
         optional = {"event": event, "key": key, "ttl": None if ttl is None else round(ttl * 1_000), "headers": headers}
         optional["except"] = except_session
@@ -231,6 +235,8 @@ class Roost:
             "messageId": uuid.uuid4().hex if message_id is None else message_id,
             **_without_none(optional),
         }
+        if readers is not None:
+            attributes["readers"] = None if readers == "everybody" else readers
         data = await self._driver.request("publish", attributes, is_fire_and_forget=ack == "none", timeout=timeout)
         if ack != "none":
             return Published(data["id"], data["partition"], data["offset"], data["timestamp"], data["ack"])
