@@ -503,3 +503,21 @@ def test_a_private_prefix_without_a_dollar_keeps_roost_users_out_of_private_chan
             with pytest.raises(Refused, match="PERMISSION_DENIED"):
                 user.ask(method, topicName=topic, **attributes)
             user.ask(method, topicName="own/news", **attributes)
+
+
+def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tmp_path, client):
+    topic = "own/private-early"
+    with Cluster(1, *auth_flags(tmp_path, "loops: 1\n"), token=ADMIN) as (node,):
+        with live(node, USER) as user:
+            user.create(topic)
+        node.stop()
+        (tmp_path / "roost.yaml").write_text(APPS)
+        member = client(node.start(), "own")
+        member.ask_for("private-early", None)
+        member.expect(SUCCEEDED)
+        server(node, "own").trigger("private-early", "told", {"text": "secret"})
+        assert member.expect("told") == {"text": "secret"}
+        with live(node, USER) as user:
+            for method in ("history", "subscribe", "presence", "destroy-topic"):
+                with pytest.raises(Refused, match="PERMISSION_DENIED"):
+                    user.ask(method, topicName=topic)

@@ -130,3 +130,15 @@ def test_another_unicode_spelling_of_a_closed_namespace_is_refused(server):
     with pytest.raises(cent.CentApiResponseError) as refused:
         publish(server, "Ko\N{COMBINING DIAERESIS}:a", "secret")
     assert refused.value.code == 102  # unknown channel
+
+
+def test_the_channels_of_a_removed_namespace_stay_restricted(tmp_path):
+    with start(tmp_path) as (node,):
+        publish(node, "closed:plans", "secret")
+        node.stop()
+        flags(tmp_path, {"http_api": CONFIGURATION["http_api"]})
+        with live(node.start(), EVE) as eve, live(node, token("olga", ["archive"])) as archive:
+            eve.create("eve:notes")
+            assert set(eve.subscribe("#")["cursor"]) == {"eve:notes"}
+            assert not may_read(eve, "closed:plans")
+            assert may_read(archive, "closed:plans")

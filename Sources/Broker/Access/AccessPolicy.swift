@@ -97,15 +97,22 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The grants of each role, by the role's name. `admin` needs no entry.
     package let roles: [String: [Grant]]
+    /// The grants of all roles that have filters with `{sub}`.
+    private let personalGrants: [Grant]
     /// Settings for new topics, chosen by the topic's name.
     package let topicRules: [TopicRule]
     /// The topic names that belong to Pusher apps and Centrifugo namespaces.
-    package var reservations: [TopicReservation] = []
+    package var reservations: [TopicReservation] = [] {
+        didSet { maskedReservations = reservations.filter { $0.needsSignature && !$0.prefix.hasPrefix("$") } }
+    }
+    /// The reservations of private channels that a role for `#` includes, so that only a mask protects them.
+    private var maskedReservations: [TopicReservation] = []
     /// The channels that a role for `#` does not include; nil if the node has no Centrifugo configuration file.
     package var restrictedChannels: RestrictedChannels?
 
     package init(roles: [String: [Grant]], topicRules: [TopicRule] = []) {
         self.roles = roles
+        personalGrants = roles.sorted { $0.key < $1.key }.flatMap(\.value).filter { !$0.personalFilters.isEmpty }
         self.topicRules = topicRules
     }
 
@@ -184,12 +191,33 @@ package struct AccessPolicy: Equatable, Sendable {
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
         if principal.hasGrant(to: action, name), topic?.allows(action, principal) ?? true { return nil }
-        if principal.delegatedRights.allows(action), !name.isSystem, principal.isWithinClaim(action, name),
-            topic?.allowsDelegated(action) ?? true
-        {
-            return nil
-        }
+        if isDelegated(action, name, topic, principal) { return nil }
         return refusalByRoles(of: action, on: name, topic, for: principal)
+    }
+
+    /// Whether ``Principal/delegatedRights`` allow the action.
+    private func isDelegated(
+        _ action: AccessAction, _ name: TopicName, _ topic: TopicDefinition?, _ principal: Principal
+    ) -> Bool {
+        guard principal.delegatedRights.allows(action), !name.isSystem, principal.isWithinClaim(action, name) else {
+            return false
+        }
+        if let topic, !topic.allowsDelegated(action) || predatesPrivateChannel(topic) { return false }
+        // A grant means that the application's backend has admitted the client to this very topic.
+        return !isPersonal(action, on: name) || principal.hasGrant(to: .read, name)
+    }
+
+    /// Whether a role ties this action, or reading, to a user's name, as in `read: ["user/{sub}/#"]`. Centrifugo's
+    /// options for channels without a namespace must not open such topics to all users. Reserved names are never
+    /// personal, because they belong to the application.
+    private func isPersonal(_ action: AccessAction, on name: TopicName) -> Bool {
+        guard !personalGrants.isEmpty else { return false }
+        let name = name.composed
+        if reservations.contains(where: { $0.covers(name) }) { return false }
+        return personalGrants.contains { grant in
+            (grant.actions.contains(action) || grant.actions.contains(.read))
+                && grant.personalFilters.contains { $0.setsAside(name) }
+        }
     }
 
     /// Like ``refusal(of:on:_:for:)``, but ignores ``Principal/grants`` and ``Principal/delegatedRights``.
@@ -205,10 +233,19 @@ package struct AccessPolicy: Equatable, Sendable {
             case .read, .consume, .monitor: false
             case .write, .create, .manage: name.isSystem
             }
-        guard !changesSystem, isGranted(action, name, principal), topic?.allows(action, principal) ?? true else {
+        guard !changesSystem, isGranted(action, name, topic, principal), topic?.allows(action, principal) ?? true else {
             return refusal(action, name.text, principal)
         }
+        if let topic, predatesPrivateChannel(topic) { return refusal(action, name.text, principal) }
         return nil
+    }
+
+    /// Whether the topic was created before its name was reserved for a private channel. If so, its mask cannot be
+    /// trusted, because any user may have chosen it.
+    private func predatesPrivateChannel(_ topic: TopicDefinition) -> Bool {
+        guard !maskedReservations.isEmpty else { return false }
+        let name = topic.name.composed
+        return maskedReservations.contains { $0.covers(name) && !topic.hasGroup($0.owner) }
     }
 
     /// The reason why `principal`, who may manage a topic, may not set its permission mask; nil if it may.
@@ -230,15 +267,16 @@ package struct AccessPolicy: Equatable, Sendable {
         guard principal.isWithinClaim(action, name) else {
             return "the \"topics\" claim of its token does not let it \(action.rawValue) the topic"
         }
-        guard isGranted(action, name, principal) else {
+        guard isGranted(action, name, topic, principal) else {
             let granting = roles.keys.filter { role in
-                isGranted(action, name, Principal(user: principal.user, groups: principal.groups, roles: [role]))
+                isGranted(action, name, topic, Principal(user: principal.user, groups: principal.groups, roles: [role]))
             }
             let own = principal.roles.joined(separator: ", ")
             let names = (granting.sorted().prefix(5) + [Self.admin]).joined(separator: " or ")
             return (own.isEmpty ? "it has no role" : "it has only the roles \(own)")
                 + "; to \(action.rawValue) the topic, it needs the role \(names)"
         }
+        if predatesPrivateChannel(topic) { return "the topic's name now belongs to a private channel" }
         let owner = topic.owner.isEmpty ? "nobody" : topic.owner
         return "the topic's permission (\(topic.settings.permission.rawValue), owner \(owner)) does not let it "
             + "\(action.rawValue) the topic"
@@ -308,12 +346,14 @@ package struct AccessPolicy: Equatable, Sendable {
 
     package func isAdmin(_ principal: Principal) -> Bool { principal.roles.contains(Self.admin) }
 
-    private func isGranted(_ action: AccessAction, _ name: TopicName, _ principal: Principal) -> Bool {
+    private func isGranted(
+        _ action: AccessAction, _ name: TopicName, _ topic: TopicDefinition?, _ principal: Principal
+    ) -> Bool {
         Self.holds(action, on: name) { action, name in
             if name == .audit {
                 return action == .read && grants(of: principal).contains { $0.allowsReadingAuditLog }
             }
-            let isRestrictedChannel = restrictedChannels?.contains(name) ?? false
+            let isRestrictedChannel = restrictedChannels?.contains(name, topic) ?? false
             return principal.roles.contains { role in
                 roles[role, default: []].contains {
                     $0.allows(action, name, isRestrictedChannel: isRestrictedChannel, principal, role: role)

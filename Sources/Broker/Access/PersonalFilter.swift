@@ -36,6 +36,20 @@ package struct PersonalFilter: Equatable, Sendable {
         return given.count == levels.count && !name.mayHideLevels
     }
 
+    /// Whether the filter sets this topic aside for one user or another. Any Unicode spelling of the name counts. A
+    /// filter such as `{sub}/#` sets aside only names with several levels, because it would otherwise include every
+    /// topic.
+    func setsAside(_ name: TopicName) -> Bool {
+        let given = name.text.topicLevels
+        guard startsWithLiteral || given.count > 1 else { return false }
+        for (index, level) in levels.enumerated() {
+            if level == "#" { return true }
+            guard index < given.count else { return false }
+            guard level == "+" || level == Self.placeholder || level == given[index] else { return false }
+        }
+        return given.count == levels.count
+    }
+
     /// The level that `{sub}` stands for. A name with a percent sign is escaped like a topic name. Otherwise, the user
     /// `a%2Cb` would get the topics of `a,b`.
     private static func level(ofUser user: String) -> Substring {

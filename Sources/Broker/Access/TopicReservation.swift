@@ -11,14 +11,18 @@ package struct TopicReservation: Equatable, Sendable {
     /// them.
     let channelPermission: PermissionMask
     let prefix: String
+    /// Whether the application's clients need a signature to subscribe, as for Pusher's private channels.
+    let needsSignature: Bool
     /// Whether escaping leaves the prefix as it is. If so, names need not be unescaped, which is slow.
     private let isPrefixPlain: Bool
     private let includesDeeperLevels: Bool
 
     /// - Parameter includesDeeperLevels: whether to also reserve names that contain slashes after the prefix.
     package init(
-        prefix: String, includesDeeperLevels: Bool, owner: String, channelPermission: PermissionMask = .standard
+        prefix: String, includesDeeperLevels: Bool, owner: String, channelPermission: PermissionMask = .standard,
+        needsSignature: Bool = false
     ) {
+        self.needsSignature = needsSignature
         self.prefix = prefix
         isPrefixPlain = prefix.utf8.allSatisfy { (byte: UInt8) in
             byte >= 0x20 && byte < 0x7F && !",+#%".utf8.contains(byte)

@@ -62,7 +62,8 @@ package struct CentrifugoSettings: Sendable {
         let userLimited = namespaces.filter { $0.value.options.contains(.allowUserLimitedChannels) }
         let prefixes = [privatePrefix, personalPrefix ?? ""] + closed.keys.sorted().map { "\($0):" }
         return RestrictedChannels(
-            prefixes: prefixes.map(CentrifugoChannel.escapingDollar), userLimitedNamespaces: userLimited.keys.sorted())
+            prefixes: prefixes.map(CentrifugoChannel.escapingDollar), userLimitedNamespaces: userLimited.keys.sorted(),
+            namespaces: namespaces.keys.sorted(), application: Self.serverUser)
     }
 }
 

@@ -46,7 +46,8 @@ package final class PusherApp: Sendable {
             return ([namespace.publicPrefix] + privatePrefixes).filter { !$0.isEmpty }.map {
                 TopicReservation(
                     prefix: $0, includesDeeperLevels: $0 == namespace.userPrefix, owner: PusherApp.owner,
-                    channelPermission: permission(isSystem: $0.hasPrefix("$"), isPublic: !privatePrefixes.contains($0)))
+                    channelPermission: permission(isSystem: $0.hasPrefix("$"), isPublic: !privatePrefixes.contains($0)),
+                    needsSignature: privatePrefixes.contains($0))
             }
         }
 
