@@ -201,14 +201,17 @@ def closed(node, reason):
 
 
 def despite_eviction(node, request):
-    """Returns the result of `request`. Repeats it if the node closes its connection, as it may in a memory shortage."""
+    """Returns the result of `request`. Repeats it if the node closes its connection or ends its session, as it may in
+    a memory shortage."""
+    ended = "the session ended before the answer: the node is short of memory"
 
     def attempt():
         assert node.process.poll() is None, node.tail()
         try:
-            return [request()]
+            result = request()
         except DISCONNECTED:
             return None
+        return None if ended in str(result) else [result]
 
     return eventually("the node answers", attempt)[0]
 

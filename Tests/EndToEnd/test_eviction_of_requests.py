@@ -148,7 +148,7 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
         node.start()
         status, error = despite_eviction(node, lambda: node.call("GET", large))
         assert status == 503 and "ask for less data" in str(error)
-        assert "x" * 100 in str(despite_eviction(node, lambda: node.get(small)))
+        assert "x" * 100 in str(despite_eviction(node, lambda: node.call("GET", small)))
         status, error = despite_eviction(node, lambda: node.call("GET", "/api/v1/schedules"))
         assert status == 503 and "ask for less data" in str(error)
         for path in ("/api/v1/query", "/api/v1/topics", "/api/v1/schedules", "/api/publish", small):
