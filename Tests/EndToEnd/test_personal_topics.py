@@ -12,6 +12,7 @@ from tokens import auth_flags, token
 ADMIN = token("root", ["admin"])
 ROLES = """roles:
   user: {read: ["user/{sub}/#", "Kiosk/{sub}", "small:user/{sub}"], write: ["status/{sub}"]}
+  author: {read: ["doc/+/{sub}", "büro/{sub}/#"]}
   centrifugo: {read: ["inbox/{sub}"]}
 """
 DENIED = 103
@@ -19,12 +20,15 @@ READING = {"subscribe", "history", "presence"}
 EVERYTHING = READING | {"publish"}
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("personal")
+def start(folder, roles):
     configuration = copy.deepcopy(CONFIGURATION)
     configuration["channel"]["without_namespace"] |= {f"allow_{each}_for_client": True for each in EVERYTHING}
-    with Cluster(1, *flags(folder, configuration), *auth_flags(folder, ROLES), token=ADMIN) as (node,):
+    return Cluster(1, *flags(folder, configuration), *auth_flags(folder, roles), token=ADMIN)
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with start(tmp_path_factory.mktemp("personal"), ROLES) as (node,):
         with live(node, ADMIN) as admin:
             for topic in ("user/ann/inbox", "Kiosk/ann", "status/ann", "inbox/ann", "inbox/eve"):
                 admin.create(topic)
@@ -52,13 +56,20 @@ def test_a_client_can_read_its_own_topics_and_those_that_restrict_only_writing(s
     assert allowed_commands(server, channel) == READING
 
 
-def test_another_unicode_spelling_is_another_channel(server):
-    with live(server, ADMIN) as admin:
-        admin.publish("Kiosk/ann", "secret", ack="stored")
-    eve = Raw(server)
-    with eve.socket:
-        eve.ask("connect", token=signed("eve"))
-        assert not eve.ask("history", channel="\N{KELVIN SIGN}iosk/ann", limit=9).get("publications")
+@pytest.mark.parametrize("channel", [f"doc/{',' * 90}/ann", "büro/ann/,\N{COMBINING CEDILLA}", "user/ann/a,b"])
+def test_a_topic_stays_personal_if_its_name_is_escaped_or_shortened(server, channel):
+    assert allowed_commands(server, channel) == set()
+
+
+@pytest.mark.parametrize("personal, closed, other", [("{sub}", "ann", "rooms/a"), ("{sub}/#", "ann/inbox", "lobby")])
+def test_a_filter_can_start_with_the_name_of_the_user(tmp_path, personal, closed, other):
+    with start(tmp_path, f'roles:\n  user: {{read: ["{personal}"]}}\n') as (node,):
+        assert allowed_commands(node, closed) == set()
+        assert allowed_commands(node, other) == EVERYTHING
+
+
+def test_another_unicode_spelling_is_personal_too(server):
+    assert allowed_commands(server, "\N{KELVIN SIGN}iosk/ann") == set()
 
 
 def test_a_subscription_token_opens_a_personal_topic(server):
@@ -66,7 +77,7 @@ def test_a_subscription_token_opens_a_personal_topic(server):
     assert allowed_commands(server, channel, token=signed("eve", channel=channel)) == EVERYTHING
 
 
-@pytest.mark.parametrize("channel", ["lobby", "user", "rooms/ann", "inbox/ann/old"])
+@pytest.mark.parametrize("channel", ["lobby", "user", "rooms/ann", "inbox/ann/old", "a,b", "rooms/" + "," * 90])
 def test_other_channels_stay_open(server, channel):
     assert allowed_commands(server, channel) == EVERYTHING
 

@@ -36,12 +36,16 @@ package struct PersonalFilter: Equatable, Sendable {
         return given.count == levels.count && !name.mayHideLevels
     }
 
-    /// Whether the filter sets this topic aside for one user or another. Any Unicode spelling of the name counts. A
-    /// filter such as `{sub}/#` sets aside only names with several levels, because it would otherwise include every
-    /// topic.
+    /// Whether the filter sets this topic aside for one user or another. Any Unicode spelling of the name counts, and
+    /// so does a shortened name that might match. The filter `{sub}/#` sets aside only names with several levels,
+    /// because it would otherwise include every topic.
     func setsAside(_ name: TopicName) -> Bool {
         let given = name.text.topicLevels
-        guard startsWithLiteral || given.count > 1 else { return false }
+        guard startsWithLiteral || levels.last != "#" || given.count > 1 || name.mayHideLevels else { return false }
+        if let escaped = EscapedName(name) {
+            let anyUser = try? TopicFilter(levels.map { $0 == Self.placeholder ? "+" : $0 }.joined(separator: "/"))
+            return anyUser.map { escaped.match($0) != .no } ?? true
+        }
         for (index, level) in levels.enumerated() {
             if level == "#" { return true }
             guard index < given.count else { return false }
