@@ -204,7 +204,7 @@ package struct AccessPolicy: Equatable, Sendable {
         }
         if let topic, !topic.allowsDelegated(action) || predatesPrivateChannel(topic) { return false }
         // A grant means that the application's backend has admitted the client to this very topic.
-        return !isPersonal(action, on: name) || principal.hasGrant(to: .read, name)
+        return principal.hasGrant(to: .read, name) || !isPersonal(action, on: name)
     }
 
     /// Whether a role ties this action, or reading, to a user's name, as in `read: ["user/{sub}/#"]`. Centrifugo's

@@ -5,6 +5,8 @@ package struct PersonalFilter: Equatable, Sendable {
     private static let placeholder = "{sub}"
 
     private let levels: [Substring]
+    /// The filter with `+` in place of `{sub}`.
+    private let anyUser: TopicFilter
     /// False if the first level is a wildcard or `{sub}`. Such a filter matches no system topics.
     let startsWithLiteral: Bool
 
@@ -14,7 +16,7 @@ package struct PersonalFilter: Equatable, Sendable {
     package init?(_ text: String) throws(TopicNameError) {
         let levels = text.topicLevels
         guard levels.contains(Substring(Self.placeholder)) else { return nil }
-        _ = try TopicFilter(levels.map { $0 == Self.placeholder ? "x" : $0 }.joined(separator: "/"))
+        anyUser = try TopicFilter(levels.map { $0 == Self.placeholder ? "+" : $0 }.joined(separator: "/"))
         self.levels = levels
         startsWithLiteral = levels[0] != "+" && levels[0] != Self.placeholder
     }
@@ -40,18 +42,10 @@ package struct PersonalFilter: Equatable, Sendable {
     /// so does a shortened name that might match. The filter `{sub}/#` sets aside only names with several levels,
     /// because it would otherwise include every topic.
     func setsAside(_ name: TopicName) -> Bool {
-        let given = name.text.topicLevels
-        guard startsWithLiteral || levels.last != "#" || given.count > 1 || name.mayHideLevels else { return false }
-        if let escaped = EscapedName(name) {
-            let anyUser = try? TopicFilter(levels.map { $0 == Self.placeholder ? "+" : $0 }.joined(separator: "/"))
-            return anyUser.map { escaped.match($0) != .no } ?? true
+        if !startsWithLiteral, levels.last == "#", !name.text.utf8.contains(UInt8(ascii: "/")), !name.mayHideLevels {
+            return false
         }
-        for (index, level) in levels.enumerated() {
-            if level == "#" { return true }
-            guard index < given.count else { return false }
-            guard level == "+" || level == Self.placeholder || level == given[index] else { return false }
-        }
-        return given.count == levels.count
+        return EscapedName(name).map { $0.match(anyUser) != .no } ?? anyUser.matches(name)
     }
 
     /// The level that `{sub}` stands for. A name with a percent sign is escaped like a topic name. Otherwise, the user
