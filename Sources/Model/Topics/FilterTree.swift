@@ -73,7 +73,7 @@ package struct FilterTree<Value> {
     }
 
     /// Visits the filters that match a topic name, until `isWanted` returns true.
-    private func hasMatch(for name: TopicName, where isWanted: (TopicFilter, Value) -> Bool) -> Bool {
+    package func hasMatch(for name: TopicName, where isWanted: (TopicFilter, Value) -> Bool) -> Bool {
         if let value = exact[name], isWanted(TopicFilter(name), value) { return true }
         guard wildcardCount > 0 else { return false }
         return root.hasMatch(name.hashedLevels, isSystem: name.isSystem, at: 0, where: isWanted)

@@ -119,6 +119,70 @@ struct InterestUpdatesTests {
         #expect(found == ["a", "b", "c"])
         #expect(interest.version == 1)
     }
+
+    @Test("need many steps if many have piled up", arguments: [true, false])
+    mutating func backlog(isRemoval: Bool) throws {
+        settings.interestScanTopics = 10
+        let names = (0..<1_000).map { "rooms/\($0)" }
+        for name in names { try topics.publish(to: name) }
+        try applyChange(base: 0, version: 1, add: isRemoval ? names : [])
+        _ = advance()
+        for (base, name) in zip(UInt64(1)..., names) {
+            try applyChange(
+                base: base, version: base + 1, add: isRemoval ? [] : [name], remove: isRemoval ? [name] : [])
+        }
+        var steps = 0
+        while updates.nextDeadline != .distantFuture {
+            _ = advance(at: updates.nextDeadline)
+            steps += 1
+        }
+        #expect((100...101).contains(steps))
+        #expect(interest.version == 1_001)
+    }
+
+    @Test("report the topics that got their first message while the filters were staged")
+    mutating func lateTopics() throws {
+        settings.interestScanTopics = 2
+        try applyChange(base: 0, version: 1, add: ["a", "b"])
+        try applyChange(base: 1, version: 2, add: ["c", "unused"])
+        var found = advance()
+        for name in ["c", "other", "b", "a"] { try topics.publish(to: name) }
+        while found == nil { found = advance(at: updates.nextDeadline) }
+        #expect(found == ["c", "b", "a"])
+    }
+
+    @Test("always show one whole version, and report exactly the topics that are new in it", arguments: UInt64(1)...40)
+    mutating func randomChanges(seed: UInt64) throws {
+        var random = RandomSource(seed: seed)
+        settings.interestScanTopics = Int.random(in: 1...6, using: &random)
+        let names = try (0..<12).map { try TopicName("\($0 % 3)/\($0)") }
+        for name in names { try topics.publish(to: name.text) }
+        let candidates = names.map(\.text) + ["0/#", "1/+", "+/5"]
+        var versions: [Set<String>] = [[]]
+        var before: Set<String> = []
+        var now = MonotonicTime.zero
+        while versions.count < 150 || updates.nextDeadline != .distantFuture {
+            if versions.count < 150, Bool.random(using: &random) {
+                let base = Int.random(in: 0..<20, using: &random) == 0 ? 0 : versions.count - 1
+                let (old, toggled) = (versions[base], candidates.shuffled(using: &random).prefix(3))
+                try applyChange(
+                    base: UInt64(base), version: UInt64(versions.count), add: toggled.filter { !old.contains($0) },
+                    remove: toggled.filter { old.contains($0) })
+                versions.append(old.symmetricDifference(toggled))
+            } else {
+                now = now + settings.interestScanInterval
+            }
+            let found = advance(at: now) ?? []
+            let filters = try versions[Int(interest.version)].map { try TopicFilter($0) }
+            let expected = Set(names.filter { name in filters.contains { $0.matches(name) } }.map(\.text))
+            var copy = interest  // Keeps the answers out of the cache of `interest`.
+            let wanted = Set(names.filter { copy.wants($0) }.map(\.text))
+            try #require(wanted == expected)
+            try #require(found.sorted() == expected.subtracting(before).sorted())
+            before = expected
+        }
+        #expect(interest.version == 149)
+    }
 }
 
 @Suite("The offsets that a peer gets after records were skipped")
@@ -138,8 +202,7 @@ struct SkippedRecordsTests {
             _ = ledger.sequencer.publish(draft, at: ledger.wall, into: &ledger.batch)
         }
         for item in ledger.batch { topics.published(item.record) }
-        var interest = PeerInterest()
-        interest.apply(base: 0, version: 1, added: [try TopicFilter("0/+")], removed: [])
+        var interest = PeerInterest(FilterTree([try TopicFilter("0/+")]), version: 1)
         let tail = RecordTail(limit: 1, coveredFrom: 1, positions: [UInt64](repeating: 0, count: Slot.count))
         var push = RecordPush()
         var counts: [Int] = []

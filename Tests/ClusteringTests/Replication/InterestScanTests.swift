@@ -87,7 +87,8 @@ struct InterestScanTests {
         for id in 1...100 as ClosedRange<UInt64> { try subscribe("z\(id)/#", id: id, &bench) }
         run(slices: 1...2, &bench)
         #expect(bench.right.confirmed == [1])
-        run(slices: 3...4, &bench)
+        // Two scans of 25 topics and the 99 merged filters take 15 slices, counted from 0.
+        run(slices: 3...14, &bench)
         #expect(bench.right.confirmed.count == 100)
     }
 

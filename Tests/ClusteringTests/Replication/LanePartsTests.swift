@@ -272,21 +272,22 @@ struct DigestComparisonTests {
 
 @Suite("The subscribed filters of a peer")
 struct PeerInterestTests {
-    @Test("change only by an update that follows their version, or that replaces them all")
+    @Test("change only when an update is committed")
     func versions() throws {
         let (rooms, news) = (try TopicFilter("rooms/#"), try TopicFilter("news"))
         let lobby = try TopicName("rooms/lobby")
         var interest = PeerInterest()
         func wantsLobby() -> Bool { interest.wants(lobby) }
         #expect(!wantsLobby())
-        interest.apply(base: 0, version: 1, added: [rooms], removed: [])
+        interest.stage(rooms)
+        #expect(!wantsLobby() && !interest.contains(rooms))
+        interest.commit(version: 1, removing: [])
         #expect(wantsLobby())
-        interest.apply(base: 2, version: 3, added: [], removed: [rooms])
-        #expect(wantsLobby() && interest.version == 1)
-        interest.apply(base: 0, version: 4, added: [news], removed: [])
-        #expect(!wantsLobby() && interest.contains(news))
-        interest.apply(base: 4, version: 5, added: [], removed: [news])
-        #expect(!interest.contains(news) && interest.version == 5)
+        interest.stage(news)
+        interest.commit(version: 2, removing: [rooms])
+        #expect(!wantsLobby() && interest.contains(news) && interest.version == 2)
+        interest.purgeNext()
+        #expect(!interest.needsPurge && !interest.contains(rooms))
     }
 }
 

@@ -5,7 +5,7 @@ import Model
 /// When the peer adds a filter, this node must tell the peer the latest offset of each matching memory topic. If the
 /// filter has a wildcard, this node finds the matching topics by scanning all memory topics. The scan runs in small
 /// steps, so that it does not block other work. Changes that arrive during a scan are merged, and wait for the next
-/// scan.
+/// scan. A merged change can hold all of the peer's filters, so a large one is also applied in small steps.
 ///
 /// A change takes effect only when its scan is complete. To the peer, the wait looks like an ordinary network delay.
 package struct InterestUpdates {
@@ -13,7 +13,9 @@ package struct InterestUpdates {
     /// All filter changes that arrived since the last scan started, merged into one change. If the peer adds a filter
     /// and then removes it, the two changes cancel out and use no memory.
     private var waiting: Change?
-    /// How many more topics may be compared with the peer's new filters before this work must pause.
+    /// Whether the filters that the last change removed are still being deleted.
+    private var isPurging = false
+    /// How many more topics or filters may be handled before this work must pause.
     private var allowance = 0
     private var nextSlice = MonotonicTime.zero
 
@@ -23,30 +25,84 @@ package struct InterestUpdates {
         var version: UInt64
         var added: Set<TopicFilter> = []
         var removed: Set<TopicFilter> = []
+        /// Whether the change consists of several messages. If not, the size of a message limits its size.
+        var isMerged = false
     }
 
+    /// The work on one change: first stage its new filters, then find their topics, and then commit.
     private struct Scan {
-        let change: Change
-        /// The filters that the peer is adding. The scan compares each topic with them. Nil if they are all exact topic
-        /// names, because no scan is needed to find those topics.
-        let filters: FilterTree<Void>?
-        /// How far the scan has got: the number of the topic that it most recently compared with the filters.
-        var position: UInt64 = 0
-        /// The topics that this node will start to forward.
-        var found: [TopicName] = []
+        private(set) var change: Change
+        /// Whether the change has too many filters for one step.
+        private let isLarge: Bool
+        private var nextFilter: Set<TopicFilter>.Index
+        /// The added filters that are staged so far.
+        private var filters = FilterTree<Void>()
+        /// The number of the last topic that needs no more comparing with the filters. A new wildcard resets it to 0.
+        /// Without one, the search covers only the topics that are newer than the scan.
+        private var position: UInt64
+        /// The topics that were found by their exact names, and not by the search.
+        private var named: Set<TopicName> = []
+        private var searched: [TopicName] = []
 
-        init(_ change: Change, to interest: inout PeerInterest, topics: PublishedTopics) {
+        init(_ change: Change, topics: PublishedTopics, stepSize: Int) {
             self.change = change
-            let added = change.added.filter { !interest.contains($0) }
-            let names: [TopicName] = added.compactMap(\.exact)
-            if names.count == added.count {
-                filters = nil
-                // Replace another spelling with that of the topic, which is cheaper to compare. If there is none, this
-                // node has not published to the topic, and has no offset to report.
-                let composed: [TopicName] = names.compactMap { $0.isComposed ? $0 : topics.spelling(of: $0) }
-                found = composed.sorted().filter { !interest.wants($0) }
+            isLarge = change.isMerged && change.added.count + change.removed.count > stepSize
+            nextFilter = change.added.startIndex
+            position = topics.lastNumber
+        }
+
+        /// The topics that this node will start to forward.
+        ///
+        /// Topics that the peer already subscribes to are left out, because their messages may still be in transit. If
+        /// an offset overtook those messages, the peer would think that they were lost.
+        var found: [TopicName] { searched + named.sorted() }
+
+        /// Stages the added filters. Returns false if the allowance ran out first.
+        mutating func stage(in interest: inout PeerInterest, topics: PublishedTopics, allowance: inout Int) -> Bool {
+            while nextFilter != change.added.endIndex {
+                if isLarge {
+                    guard allowance > 0 else { return false }
+                    allowance -= 1
+                }
+                let filter = change.added[nextFilter]
+                nextFilter = change.added.index(after: nextFilter)
+                // If both sets have the filter, the peer removed it and then added it again.
+                change.removed.remove(filter)
+                filters[filter] = ()
+                if interest.contains(filter) { continue }
+                if change.base != 0 { interest.stage(filter) }
+                if let name = filter.exact {
+                    // Looking up the topic drops the names that have no offset to report, and yields a spelling that
+                    // is cheap to compare.
+                    let topic: TopicName? = isLarge || !name.isComposed ? topics.spelling(of: name) : name
+                    if let topic, !interest.wants(topic) { named.insert(topic) }
+                } else {
+                    position = 0
+                }
+            }
+            return true
+        }
+
+        /// Compares the remaining topics with the added filters. Returns false if the allowance ran out first.
+        mutating func search(_ topics: PublishedTopics, for interest: inout PeerInterest, allowance: inout Int) -> Bool
+        {
+            while let topic = topics.next(after: position) {
+                guard allowance > 0 else { return false }
+                allowance -= 1
+                position = topic.number
+                guard filters.hasMatch(for: topic.name), !interest.wants(topic.name) else { continue }
+                named.remove(topic.name)
+                searched.append(topic.name)
+            }
+            return true
+        }
+
+        func commit(to interest: inout PeerInterest) {
+            if change.base == 0 {
+                interest = PeerInterest(filters, version: change.version)
             } else {
-                filters = FilterTree<Void>(added)
+                interest.commit(version: change.version, removing: change.removed)
+                while !isLarge, interest.needsPurge { interest.purgeNext() }
             }
         }
     }
@@ -54,7 +110,7 @@ package struct InterestUpdates {
     package init() {}
 
     /// When ``advance(_:topics:settings:at:)`` must be called next.
-    package var nextDeadline: MonotonicTime { scan == nil && waiting == nil ? .distantFuture : nextSlice }
+    package var nextDeadline: MonotonicTime { scan == nil && waiting == nil && !isPurging ? .distantFuture : nextSlice }
 
     /// Queues a change to the peer's subscription filters. The filters have version `base` before the change, and
     /// `version` after it.
@@ -70,6 +126,7 @@ package struct InterestUpdates {
         guard base == 0 || base == latest else { return }
         if base == 0 { waiting = nil }
         var change = waiting ?? Change(base: base, version: version)
+        change.isMerged = waiting != nil
         waiting = nil  // Avoids a copy of the sets.
         change.version = version
         for filter in removed where change.added.remove(filter) == nil { change.removed.insert(filter) }
@@ -77,38 +134,37 @@ package struct InterestUpdates {
         waiting = change
     }
 
-    /// Does one step of the work for a queued change to the peer's filters. Each step compares some topics with the new
-    /// filters. When all topics are done, the change is applied to `interest`.
+    /// Does one step of the work for a queued change to the peer's filters. Each step handles some filters or topics.
+    /// When all are done, the change takes effect in `interest`.
     ///
     /// - Returns: the topics that this node now starts to forward; nil if no change was applied.
     package mutating func advance(
         _ interest: inout PeerInterest, topics: PublishedTopics, settings: ReplicationSettings, at now: MonotonicTime
     ) -> [TopicName]? {
-        if scan == nil, let change = waiting {
-            waiting = nil
-            scan = Scan(change, to: &interest, topics: topics)
-        }
-        guard var current = scan else { return nil }
-        scan = nil  // Avoids a copy of the found topics.
+        guard nextDeadline != .distantFuture else { return nil }
         if now >= nextSlice {
             allowance = settings.interestScanTopics
             nextSlice = now + settings.interestScanInterval
         }
-        while let filters = current.filters, let topic = topics.next(after: current.position) {
-            guard allowance > 0 else {
-                scan = current
-                return nil
-            }
+        defer { isPurging = interest.needsPurge }
+        while interest.needsPurge {
+            guard allowance > 0 else { return nil }
             allowance -= 1
-            current.position = topic.number
-            // `found` collects the topics whose latest offsets will be sent to the peer. Skip topics that the peer
-            // already subscribes to, because their messages may still be in transit. If an offset overtook those
-            // messages, the peer would think that they were lost.
-            if filters.hasMatch(for: topic.name), !interest.wants(topic.name) { current.found.append(topic.name) }
+            interest.purgeNext()
         }
-        let change = current.change
-        interest.apply(
-            base: change.base, version: change.version, added: Array(change.added), removed: Array(change.removed))
+        if scan == nil, let change = waiting {
+            waiting = nil
+            scan = Scan(change, topics: topics, stepSize: settings.interestScanTopics)
+        }
+        guard var current = scan else { return nil }
+        scan = nil  // Avoids a copy of the filters and the found topics.
+        guard current.stage(in: &interest, topics: topics, allowance: &allowance),
+            current.search(topics, for: &interest, allowance: &allowance)
+        else {
+            scan = current
+            return nil
+        }
+        current.commit(to: &interest)
         return current.found
     }
 }

@@ -12,7 +12,7 @@ package struct PublishedTopics {
     private var entries: [(number: UInt64, name: TopicName?)] = []
     /// Finds a topic in `entries` by its name.
     private var positions = HashIndex()
-    private var lastNumber: UInt64 = 0
+    private(set) var lastNumber: UInt64 = 0
 
     package init() {}
 
