@@ -161,17 +161,12 @@ def test_anonymous_clients_own_only_the_topics_that_one_of_them_created(tmp_path
             visitor.ask(method, topicName="own")
 
 
-def test_a_token_cannot_claim_the_group_that_marks_anonymous_topics(tmp_path, connect_client):
+def test_a_token_cannot_claim_a_group_of_the_system(tmp_path, connect_client):
     with Cluster(1, *auth_flags(tmp_path), "--anonymous", "user", token=token("root", ["admin"])) as (node,):
-        admin = connect_client(node, token("root", ["admin"], groups=["$anonymous"]))
-        mallory = connect_client(node, token("mallory", ["user"], groups=["$anonymous"]))
-        visitor = connect_client(node)
-        admin.create("ownerless", owner="", permission=127 << 7)
-        with pytest.raises(Refused, match="AUTH_REQUIRED"):
-            visitor.history("ownerless")
-        visitor.create("own", permission=127 << 7 | 127 << 14)
-        with pytest.raises(Refused, match="PERMISSION_DENIED"):
-            mallory.history("own")
+        for group in ("$anonymous", "$pusher", "$centrifugo"):
+            with pytest.raises(Refused, match="reserved for the system"):
+                connect_client(node).ask("auth", token=token("mallory", ["user"], groups=["staff", group]))
+        connect_client(node).ask("auth", token=token("ann", ["user"], groups=["staff$"]))
 
 
 def test_anonymous_clients_do_not_own_the_schedules_from_before_authentication_was_enabled(tmp_path):

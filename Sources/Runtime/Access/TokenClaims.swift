@@ -39,8 +39,8 @@ struct TokenClaims {
         }
         if let flaw = UserName.flaw(in: user) { throw .authenticationFailed("the token's \"sub\" \(flaw)") }
         let groups = try strings(fields[4], "groups")
-        guard groups.allSatisfy(UserName.isComposed) else {
-            throw .authenticationFailed("a name in the token's \"groups\" is not in Unicode's normal form C")
+        if let flaw = UserName.flaw(inGroups: groups) {
+            throw .authenticationFailed("a name in the token's \"groups\" \(flaw)")
         }
         let expiry = try time(fields[1], "exp")
         if let expiry, expiry <= wall { throw .authenticationExpired }

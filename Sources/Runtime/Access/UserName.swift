@@ -10,6 +10,10 @@ package enum UserName {
         return isComposed(name) ? nil : "is not in Unicode's normal form C"
     }
 
+    /// Like ``flaw(in:)``, for the first invalid name of a user group. The group `$pusher`, for example, would give its
+    /// members the rights of the Pusher apps.
+    package static func flaw(inGroups groups: [String]) -> String? { groups.lazy.compactMap(flaw(in:)).first }
+
     /// Whether a name is in Unicode's normal form C (UAX #15).
     ///
     /// Unicode can encode the same text in several ways. For example, the K in "Kim" can also be the kelvin sign

@@ -33,6 +33,7 @@ struct TokenCommand: AsyncParsableCommand {
     func validate() throws {
         guard !user.isEmpty else { throw ValidationError("--sub cannot be empty.") }
         if let flaw = UserName.flaw(in: user) { throw ValidationError("The name in --sub \(flaw).") }
+        if let flaw = UserName.flaw(inGroups: group) { throw ValidationError("A name in --group \(flaw).") }
         guard lifetime(expires) != nil else {
             throw ValidationError("--expires must be a number followed by s, m, h or d, and at most ten years.")
         }

@@ -91,6 +91,7 @@ struct UserCommand: AsyncParsableCommand {
                 throw ValidationError("A user name must have 1 to 64 bytes, without spaces and the characters : , #")
             }
             if let flaw = UserName.flaw(in: name) { throw ValidationError("The name \(flaw).") }
+            if let flaw = UserName.flaw(inGroups: group) { throw ValidationError("A name in --group \(flaw).") }
             guard (role + group).allSatisfy(UserFile.isValid) else {
                 throw ValidationError(
                     "Names of roles and groups must have 1 to 64 bytes, without spaces and the characters : , #")
