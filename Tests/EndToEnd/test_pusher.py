@@ -4,7 +4,7 @@ import base64
 import json
 import queue
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from socket import create_server
 
@@ -521,3 +521,17 @@ def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tm
             for method in ("history", "subscribe", "presence", "destroy-topic"):
                 with pytest.raises(Refused, match="PERMISSION_DENIED"):
                     user.ask(method, topicName=topic)
+
+
+@pytest.mark.parametrize("old_prefix", ["", ', private-prefix: ""', ', private-prefix: "old/"'])
+def test_a_user_cannot_prepare_a_topic_for_a_change_of_the_private_prefix(tmp_path, old_prefix):
+    topic = "own/private-early"
+    old_apps = "pusher:\n  5: {key: own-key, secret: own-secret, prefix: own/" + old_prefix + "}\n"
+    with Cluster(1, *auth_flags(tmp_path, old_apps), token=ADMIN) as (node,):
+        with live(node, USER) as user, suppress(Refused):
+            user.create(topic)
+        node.stop()
+        (tmp_path / "roost.yaml").write_text(APPS)
+        server(node.start(), "own").trigger("private-early", "told", {"text": "secret"})
+        with live(node, USER) as user, pytest.raises(Refused, match="PERMISSION_DENIED"):
+            user.history(topic)

@@ -40,27 +40,33 @@ package final class PusherApp: Sendable {
 
         /// The topic name prefixes that are reserved for the app's channels. Empty prefixes are left out. So if the app
         /// is configured with an empty prefix, the affected topics stay open to non-Pusher clients.
+        ///
+        /// The names of private channels are also reserved under the public prefix. Otherwise a user could create an
+        /// open topic there, and read the channel if that prefix later becomes the private one.
         package var reservations: [TopicReservation] {
-            let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
-            let privatePrefixes = kinds.map { namespace.privatePrefix + $0.prefix } + [namespace.userPrefix]
-            return ([namespace.publicPrefix] + privatePrefixes).filter { !$0.isEmpty }.map {
+            func privateNames(under prefix: String) -> [String] {
+                prefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence].map { prefix + $0.prefix }
+            }
+            let signed = privateNames(under: namespace.privatePrefix) + [namespace.userPrefix]
+            let unused = privateNames(under: namespace.publicPrefix).filter { !signed.contains($0) }
+            return ([namespace.publicPrefix] + signed + unused).filter { !$0.isEmpty }.map {
                 TopicReservation(
                     prefix: $0, includesDeeperLevels: $0 == namespace.userPrefix, owner: PusherApp.owner,
-                    channelPermission: permission(isSystem: $0.hasPrefix("$"), isPublic: !privatePrefixes.contains($0)),
-                    needsSignature: privatePrefixes.contains($0))
+                    channelPermission: permission(isSystem: $0.hasPrefix("$"), isOpen: $0 == namespace.publicPrefix),
+                    needsSignature: signed.contains($0))
             }
         }
 
         /// The permission mask of the topics that the app creates.
         ///
-        /// - Parameter isPublic: whether the channel needs no signature.
-        fileprivate func permission(isSystem: Bool, isPublic: Bool) -> PermissionMask {
+        /// - Parameter isOpen: whether ordinary Roost users are meant to use the topic.
+        fileprivate func permission(isSystem: Bool, isOpen: Bool) -> PermissionMask {
             var guest = guestRights
             if isSystem {
                 // On system topics (`$…`), ordinary Roost users get at most the rights `peek` and `read`. With
                 // `execute` (the right to write), even a user without a role could send requests to a system topic.
                 guest.formIntersection([.peek, .read])
-            } else if !isPublic, !namespace.privatePrefix.isEmpty {
+            } else if !isOpen {
                 // A role for `#` includes this topic, so only the mask can protect it.
                 guest = []
             }
@@ -172,7 +178,8 @@ package final class PusherApp: Sendable {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        defaults.permission = settings.permission(isSystem: channel.topic.isSystem, isPublic: channel.kind == .public)
+        let isOpen = channel.kind == .public || settings.namespace.privatePrefix.isEmpty
+        defaults.permission = settings.permission(isSystem: channel.topic.isSystem, isOpen: isOpen)
         return defaults
     }
 }
