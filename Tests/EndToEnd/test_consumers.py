@@ -355,3 +355,25 @@ def test_a_group_ends_when_the_node_of_its_only_member_has_restarted(fresh_three
     fresh_three[2].kill()
     fresh_three[2].start()
     eventually("the group ends", lambda: set(stored(watcher, group="g")) <= {"ended"})
+
+
+@pytest.mark.parametrize("joins_late", [False, True])
+def test_a_group_keeps_its_backlog_in_a_memory_topic_when_it_moves(three, connect_client, consumer, topic, joins_late):
+    publisher = connect_client(three[2])
+    create(three, publisher, topic, durability="memory")
+    oldest, successor = (consumer(three[index], f"{topic}-{index}", window=1) for index in (0, 1))
+    for member in [oldest] if joins_late else [oldest, successor]:
+        member.consume(topic, group="g")
+
+    def is_forwarded():
+        publisher.publish(topic, "probe")
+        return successor.history(topic)
+
+    eventually("the successor's node receives the topic", is_forwarded)
+    for number in range(20):
+        publisher.publish(topic, number)
+    successor.consume(topic, group="g")
+    oldest.close()
+    missing = set(range(20))
+    while missing:
+        missing -= set(successor.process(1))

@@ -15,6 +15,8 @@ final class ConsumerHandler {
     private let groupMembers: GroupMemberHandler
     /// The node's consumer directory. It lives on the first event loop, and is nil on all others.
     private var directory: ConsumerDirectory?
+    /// The groups whose memory topics the other nodes forward to this node. Used only on the first event loop.
+    private var forwardedGroups: Set<ConsumerKey> = []
 
     init(
         context: ShardContext, consumers: Consumers, acknowledger: Acknowledger, saver: ConsumerSaver,
@@ -243,9 +245,23 @@ final class ConsumerHandler {
         consumers.dispatcher(of: key)?.reader.rightsChangedAfter = context.topics.deliveredThrough
         if event.what == .left { directory?.memberLeft(key, on: event.nodeID, at: turn.now.monotonic) }
         directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
+        if directory != nil { updateInterest(in: key, &turn) }
         placeDispatcher(of: key, &turn)
         if let dispatcher = consumers.requeueDeliveries(of: key, after: event) {
             consumerSender.serve(dispatcher, &turn)
+        }
+    }
+
+    /// Makes this node receive a group's memory topics while the group has members anywhere. The dispatcher can move to
+    /// any node, and would otherwise lose its backlog.
+    private func updateInterest(in key: ConsumerKey, _ turn: inout Turn) {
+        guard case .group(let filter, _) = key else { return }
+        if consumers.groups[key]?.oldestMember != nil {
+            guard filter.exact.flatMap({ context.topics[$0] })?.definition.durability != .disk else { return }
+            if forwardedGroups.insert(key).inserted { _ = context.subscriptions.holdInterest(in: filter, &turn) }
+        } else if forwardedGroups.remove(key) != nil {
+            forwardedGroups.shrinkIfSparse()
+            context.subscriptions.releaseInterest(in: filter, &turn)
         }
     }
 
