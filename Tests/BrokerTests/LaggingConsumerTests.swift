@@ -81,6 +81,31 @@ struct LaggingConsumerTests {
         #expect(payloads == ["7", "8", "9"])
     }
 
+    @Test("serves a consumer's other topics while it waits for a message", arguments: [false, true])
+    func otherTopics(isGroup: Bool) {
+        for name in ["a", "b"] { node.create(name) }
+        let first = open("c", on: peer)
+        let id = ConsumerSubscription.ID(filter("#"), group: isGroup ? "g" : nil)
+        peer.send(.consumer(.subscribe([.init(id, guarantee: isGroup ? .atLeastOnce : .exactlyOnce)])), from: first)
+        _ = peer.announced()
+        exchangeMessages()
+        receive(["7"], on: peer)
+        if !isGroup { peer.send(.consumer(.acknowledge(1)), from: first) }
+        peer.close(first)
+        _ = peer.announced()
+        let second = open("c", on: node)
+        node.publishRemotely("b", "1")
+        exchangeMessages()
+        let early: [String] = deliveredPayloads(second)
+        #expect(early == ["1"])
+        receive(["7", "8"], on: node)
+        node.wait(.seconds(2))
+        exchangeMessages()
+        let late: [String] = deliveredPayloads(second)
+        let expected: [String] = isGroup ? ["7", "8"] : ["8"]
+        #expect(late == expected)
+    }
+
     @Test("does not repeat an acknowledged message when the deletion of an earlier topic with that name arrives")
     func lateDeletion() {
         node.create("a")

@@ -177,5 +177,7 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     ///
     /// Normally, the group notices at once when a member has room. But if the members have many different permissions,
     /// the group cannot track which member may take which message. It then relies on this timer.
+    ///
+    /// Groups and other consumers also use it for the topics that wait for replication.
     case poll
 }

@@ -75,6 +75,10 @@ enum ConsumerLimits {
     static let replicationWait: Duration = .seconds(60)
     /// During ``replicationWait``, how often a consumer checks whether the messages have arrived.
     static let replicationPoll: Duration = .milliseconds(50)
+
+    /// The interval for a consumer that waits in several topics. Each poll checks them all, so it grows up to 2 s.
+    static func replicationPoll(topics: Int) -> Duration { min(replicationPoll * (1 + topics / 32), .seconds(2)) }
+
     /// How long a new group member waits for the group to start. If the group has not started by then, the subscription
     /// is refused.
     static let admissionWait: Duration = .seconds(10)

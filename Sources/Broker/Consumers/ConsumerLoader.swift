@@ -86,8 +86,11 @@ final class ConsumerLoader {
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {
-            consumer.retry(after: ConsumerLimits.replicationPoll, &turn)
-            return false
+            // Other topics go on meanwhile.
+            consumer.reader.park(name)
+            let delay = ConsumerLimits.replicationPoll(topics: consumer.reader.parkedCount)
+            turn.schedule(.consumer(consumer.id, .poll), at: turn.now.monotonic + delay)
+            return true
         }
         guard let rest = consumer.reader.joinLive(topic, &context.topics) else {
             read(topic, consumer.reader.nextPage(of: topic, &context.topics), for: .backlog(name), consumer, &turn)
@@ -104,8 +107,7 @@ final class ConsumerLoader {
     func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)
-        let wanted = consumer.window.unloaded(like: delivery)
-        if isOnItsWay(wanted.map(\.offset).max() ?? 0, of: partition, in: name, consumer, at: turn.now) {
+        if mustAwaitReplication(of: delivery, consumer, at: turn.now) {
             consumer.retry(after: ConsumerLimits.replicationPoll, &turn)
             return true
         }
@@ -119,9 +121,19 @@ final class ConsumerLoader {
         let before = Cursor([partition: max(1, delivery.offset) - 1])
         let mode = TopicRead.Mode.following(cursor: before, after: 0, through: context.topics.deliveredThrough)
         let limit = delivery.wasUnloaded ? ConsumerLimits.reloadedMessages : ConsumerLimits.readAhead
+        let wanted: [PendingDelivery] = consumer.window.unloaded(like: delivery)
         let arrived: [PendingDelivery] = wanted.filter { !isMissing($0.offset, of: partition, in: name) }
         read(topic, mode, for: .deliveries(arrived), limit: limit, consumer, &turn)
         return true
+    }
+
+    /// Whether a delivery cannot be loaded yet, because a message for the same read has not been replicated.
+    func mustAwaitReplication(of delivery: PendingDelivery, _ consumer: Consumer, at now: Now) -> Bool {
+        guard !consumer.reader.isReading, now.monotonic < consumer.reader.waitsUntil else { return false }
+        // Try the cheap check first, because a group repeats this for each waiting topic.
+        if isOnItsWay(delivery.offset, of: delivery.partition, in: delivery.topic, consumer, at: now) { return true }
+        let last: UInt64 = consumer.window.unloaded(like: delivery).map(\.offset).max() ?? 0
+        return isOnItsWay(last, of: delivery.partition, in: delivery.topic, consumer, at: now)
     }
 
     /// Reports a missing message as lost, but lets the consumer read it if it still arrives.
@@ -251,14 +263,24 @@ final class ConsumerLoader {
     /// whether it postponed the topic.
     private func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         let name = context.topics[topic].name
-        guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher, &turn) else { return false }
-        wait(name, for: authorizer.mayShare(topic), in: dispatcher, &turn)
+        let hasSetAside = dispatcher.window.hasSetAside(name)
+        guard hasSetAside || blocksOthers(topic, of: dispatcher, &turn) else { return false }
+        // A polled topic may be waiting for replication. A free member would then resume it again and again.
+        if !hasSetAside || consumers.groups[dispatcher.key]?.isPolled(name) != true {
+            wait(name, for: authorizer.mayShare(topic), in: dispatcher, &turn)
+        }
         dispatcher.reader.park(name)
         return true
     }
 
     func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, in dispatcher: Consumer, _ turn: inout Turn) {
         guard consumers.groups[dispatcher.key]?.wait(topic, for: isAllowed, &turn) == true else { return }
+        poll(topic, in: dispatcher, &turn)
+    }
+
+    /// Makes a group try a postponed topic again after a delay.
+    func poll(_ topic: TopicName, in dispatcher: Consumer, _ turn: inout Turn) {
+        guard consumers.groups[dispatcher.key]?.poll(topic) == true else { return }
         turn.schedule(.consumer(dispatcher.id, .poll), at: turn.now.monotonic + context.settings.groups.retryDelay)
     }
 }

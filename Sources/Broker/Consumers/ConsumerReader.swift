@@ -30,7 +30,8 @@ package struct ConsumerReader {
     private var backlogs: [TopicName: Backlog] = [:]
     /// The topics to read, in order; nil if there are none.
     @Indirect private var turns: ArrivalList<TopicName>?
-    /// The topics that a group is not reading at the moment, because no member can accept messages from them.
+    /// The topics that are not read at the moment: they wait for replication, or no member of the group can accept
+    /// messages from them.
     @Indirect private var parked: ArrivalList<TopicName>?
     @Indirect private var running: (id: ReadID, purpose: Purpose)?
     /// After a consumer moves to this node, some of its messages may not have been replicated here yet. The consumer
@@ -55,6 +56,8 @@ package struct ConsumerReader {
         if cursors.count == cursors.capacity, cursors[topic] == nil { entries += cursors.count }
         return entries * 128
     }
+
+    var parkedCount: Int { parked?.count ?? 0 }
 
     var isReading: Bool { running != nil }
 

@@ -202,6 +202,12 @@ final class ConsumerSender {
         let (key, isAllowed) = (dispatcher.key, authorizer.mayShare(topic))
         // To save memory, do not load the message from the log until a member can take it.
         if delivery.needsMessage, loader.hasFreeMember(in: dispatcher, where: isAllowed, &turn) {
+            // The message may never arrive, so it must not hold up the group's other topics.
+            if key.isWildcardGroup, loader.mustAwaitReplication(of: delivery, dispatcher, at: turn.now) {
+                loader.poll(delivery.topic, in: dispatcher, &turn)
+                setNextAside(of: dispatcher, &turn)
+                return true
+            }
             if loader.loadMessage(of: delivery, dispatcher, &turn) { return false }
             saver.drop(delivery, of: dispatcher, &turn)
             return true
@@ -238,9 +244,13 @@ final class ConsumerSender {
         }
     }
 
-    func resumePolledTopics(of dispatcher: Consumer, _ turn: inout Turn) {
-        for name in consumers.groups[dispatcher.key]?.removePolledTopics() ?? [] { dispatcher.resumePostponed(name) }
-        serve(dispatcher, &turn)
+    func resumePolledTopics(of consumer: Consumer, _ turn: inout Turn) {
+        if consumer.key.isGroup {
+            for name in consumers.groups[consumer.key]?.removePolledTopics() ?? [] { consumer.resumePostponed(name) }
+        } else {
+            consumer.reader.unparkAll()
+        }
+        serve(consumer, &turn)
     }
 
     /// A consumer group pauses a topic when no member can take the topic's messages. This method resumes paused topics

@@ -101,7 +101,7 @@ struct ConsumerGroup {
     ///
     /// Most topics need no timer: when a member has room again, the group retries the topics on that member's list in
     /// ``waiting``. But one topic can be on at most ``awaitedRights`` lists. A topic at this limit may be missing from
-    /// some members' lists, so it needs the timer.
+    /// some members' lists, so it needs the timer. So does a topic whose messages have yet to be replicated.
     private var polled = ArrivalList<TopicName>()
     /// The consumer that hands out the group's messages to the members; nil unless it runs on this event loop.
     private(set) var dispatcher: ConsumerID?
@@ -307,7 +307,7 @@ struct ConsumerGroup {
     /// Puts a topic on a waiting list until a group member has room for one of the topic's messages. Members for which
     /// `isAllowed` returns false are ignored.
     ///
-    /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
+    /// - Returns: true if the topic may be missing from some lists, so that the caller must ``poll(_:)`` it.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> Bool {
         var (cost, left) = (SearchCost(), Self.awaitedRights)
         for cohort in cohorts {
@@ -320,8 +320,13 @@ struct ConsumerGroup {
             if left == 0 { break }
         }
         cost.charge(&turn)
-        return left == 0 && polled.append(topic) && polled.count == 1
+        return left == 0
     }
+
+    /// - Returns: true if the caller must start a timer that calls ``removePolledTopics()``.
+    mutating func poll(_ topic: TopicName) -> Bool { polled.append(topic) && polled.count == 1 }
+
+    func isPolled(_ topic: TopicName) -> Bool { polled.contains(topic) }
 
     mutating func removePolledTopics() -> [TopicName] {
         defer { polled = ArrivalList() }
