@@ -20,6 +20,7 @@ roles:
   guest: {read: ["$retained"]}
   user: {read: ["#"], write: ["#"], create: ["#"]}
 retention: {messages: 50}
+topics: {"ruled/jos%C3%A9": {owner: ann, permission: owner}}
 """
 
 
@@ -127,3 +128,31 @@ def test_a_websocket_message_with_many_packets_takes_several_turns(node):
         # WebSocket message.
         for count in (16_384, 16_384, 7_232):
             assert wire.recv(LIMIT).count(packet(0xD0)) == count
+
+
+@pytest.mark.parametrize("level", ["jos%C3%A9", "ann%2Bwork", "dialog%23ann"])
+@pytest.mark.parametrize("has_twin", [False, True])
+def test_a_message_for_a_private_topic_does_not_go_to_its_escaped_twin(guarded, connect_client, topic, level, has_twin):
+    name, ann = f"{topic}/{level}", token("ann", ["user"])
+    eve, twin = connect_client(guarded, token("eve", ["user"])), name.replace("%", "%25")
+    if has_twin:
+        eve.create(twin)
+    connect_client(guarded, ann).create(name, permission=OWNER_ONLY)
+    assert Client(guarded, password=ann).publish(name, b'"secret"') == 0x83
+    assert eve.history(twin) == [] if has_twin else guarded.call("GET", path(twin))[0] == 404
+
+
+def test_a_twin_also_counts_if_it_is_long_or_has_only_a_rule(guarded, connect_client):
+    ann, long = token("ann", ["user"]), "%23" * 85
+    connect_client(guarded, ann).create(long, permission=OWNER_ONLY)
+    assert [Client(guarded, password=ann).publish(name, b"1") for name in (long, "ruled/jos%C3%A9")] == [0x83, 0x83]
+
+
+def test_a_user_cannot_block_a_topic_by_creating_its_twin(guarded, connect_client, topic):
+    ann, eve = Client(guarded, password=token("ann", ["user"])), connect_client(guarded, token("eve", ["user"]))
+    assert ann.publish(f"{topic}/old%23", b"1") == 0
+    eve.create(f"{topic}/old%23")
+    eve.create(f"{topic}/hidden%23", permission=OWNER_ONLY)
+    eve.create(f"{topic}/a%2Cb")  # MQTT calls this topic `a,b`.
+    for level in ("old%23", "hidden%23", "a%2Cb"):
+        assert ann.publish(f"{topic}/{level}", b"2") == 0

@@ -142,3 +142,8 @@ def test_the_channels_of_a_removed_namespace_stay_restricted(tmp_path):
             assert set(eve.subscribe("#")["cursor"]) == {"eve:notes"}
             assert not may_read(eve, "closed:plans")
             assert may_read(archive, "closed:plans")
+
+
+def test_an_mqtt_message_for_a_restricted_channel_does_not_go_to_an_open_topic(server):
+    service = mqtt.Client(server, password=ADMIN)
+    assert service.publish("team:c%23ann", b'"secret"') == 0x83

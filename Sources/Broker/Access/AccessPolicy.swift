@@ -137,6 +137,13 @@ package struct AccessPolicy: Equatable, Sendable {
                 + "use a name of at most \(TopicName.maximumLength) bytes after escaping")
     }
 
+    /// Whether a private topic rule or a restricted channel includes the first name, but not the second.
+    func protects(_ name: TopicName, butNot other: TopicName) -> Bool {
+        if let own = rule(for: name), own.permission?.isPrivate == true, own != rule(for: other) { return true }
+        guard let restrictedChannels else { return false }
+        return restrictedChannels.contains(name, nil) && !restrictedChannels.contains(other, nil)
+    }
+
     /// Whether any rule for this table sets ``TopicRule/requiresReaders``.
     func requiresReaders(in table: TopicName) -> Bool {
         guard topicRules.contains(where: \.requiresReaders) else { return false }

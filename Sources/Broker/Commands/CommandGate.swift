@@ -95,7 +95,7 @@ final class CommandGate {
     private func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         if let message = command.message {
             guard context.topics.index(of: message.topic) == nil, message.mayCreateTopic,
-                validator.checkFormat(of: message) == nil
+                validator.checkFormat(of: message) == nil, validator.checkAmbiguity(of: message, sessionIndex) == nil
             else { return true }
             return topicHandler.createOnFirstUse(
                 message.topic, toDo: .write, message.createsTopic, grant: nil, sessionIndex, &turn)

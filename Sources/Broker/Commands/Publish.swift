@@ -24,6 +24,7 @@ extension Command {
             var deadLetterGeneration: UInt32?
             var isFromDatabase = false
             var trustsAnyTopic = false
+            @Indirect var twin: TopicName?
             var publisher: String?
             var scheduledAt: HybridTime?
         }
@@ -106,6 +107,13 @@ extension Command {
         package var createsTopic: TopicDefaults? {
             get { fields.value.createsTopic }
             set { fields.value.createsTopic = newValue }
+        }
+
+        /// Another topic that the client may mean. MQTT stores the name `a%23` as `a%2523`, but also shows the topic
+        /// `a%23` under that name, because it cannot express `a#`.
+        package var twin: TopicName? {
+            get { fields.value.twin }
+            set { fields.value.twin = newValue }
         }
 
         /// Who can read the table row that this message writes.

@@ -19,7 +19,7 @@ package final class PublishValidator {
         _ publish: Command.Publish, to known: TopicIndex? = nil, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = authorizer.admitRequest(sessionIndex, at: turn.now) { return refusal }
-        if let refusal = checkFormat(of: publish) { return refusal }
+        if let refusal = checkFormat(of: publish) ?? checkAmbiguity(of: publish, sessionIndex) { return refusal }
         let topic: TopicIndex
         if let known {
             topic = known
@@ -67,6 +67,30 @@ package final class PublishValidator {
                 "topic \"\(publish.topic)\" is kept in memory: \"ack\" must be \"none\" or \"accepted\"")
         }
         return nil
+    }
+
+    /// Refuses a message that is probably meant for its ``Command/Publish/twin``, which may have fewer readers. The
+    /// twin counts only if the client may write to it, so the refusal reveals no hidden topic.
+    func checkAmbiguity(of publish: Command.Publish, _ sessionIndex: SessionIndex) -> Refusal? {
+        guard let twin = publish.twin else { return nil }
+        let principal = context.sessions[sessionIndex].principal
+        let definition = context.topics[twin]?.definition ?? authorizer.expectedDefinition(of: twin, for: principal)
+        guard context.access.refusal(of: .write, on: twin, definition, for: principal) == nil,
+            takesPrecedence(twin, over: publish.topic, for: principal)
+        else { return nil }
+        return .invalidMessage(
+            "this protocol cannot publish to the topic \"\(twin)\", and would use \"\(publish.topic)\" instead: "
+                + "use another protocol, or a name without %")
+    }
+
+    /// A twin must be protected by the configuration, be the client's own, or be the older topic. Otherwise, anybody
+    /// could block a topic by creating its twin.
+    private func takesPrecedence(_ twin: TopicName, over name: TopicName, for principal: Principal) -> Bool {
+        if context.access.protects(twin, butNot: name) { return true }
+        guard let other = context.topics[twin]?.definition else { return false }
+        guard let target = context.topics[name]?.definition else { return true }
+        let isOwn = !principal.isAnonymous && other.hasOwner(principal.user) && !target.hasOwner(principal.user)
+        return isOwn || other.created < target.created
     }
 
     /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.

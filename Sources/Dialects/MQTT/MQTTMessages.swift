@@ -32,6 +32,11 @@ extension Command.Publish {
         contentType = ContentType(detecting: payload)
         createsTopic = settings.topicDefaults
         acceptsMemoryTopic = true
+        if !name.text.hasSameBytes(as: packet.topic), let literal = try? TopicName(packet.topic), literal.isComposed,
+            literal.mqttName(from: nil) == packet.topic
+        {
+            twin = literal
+        }
         headers = [MessageHeader(name: MQTTHeader.qos, value: [packet.qos.rawValue])]
         if packet.isRetained { headers.append(RetainedMessage.marker) }
         if name.isShortened { headers.append(MessageHeader(name: MQTTHeader.name, value: Array(packet.topic.utf8))) }
@@ -74,7 +79,9 @@ extension MQTTPacket.Publish {
             guard nameBytes + propertyBytes + message.payload.count <= encoder.packetLimit else { return nil }
         }
         let decoded: String? = longName.map { String(decoding: $0, as: UTF8.self) }
-        guard let name = decoded ?? message.mqttName(from: fullName), name.utf8.count <= UInt16.max else { return nil }
+        guard let name = decoded ?? message.topic.mqttName(from: fullName), name.utf8.count <= UInt16.max else {
+            return nil
+        }
         self.init(topic: name, payload: message.payload)
         guard encoder.version == .v5 else { return }
         if !omitsHeaders { properties.appendForwarded(of: message) }
@@ -111,17 +118,19 @@ extension MQTTProperties {
     }
 }
 
-extension Message {
+extension TopicName {
     /// Validates and returns the topic's name; nil if MQTT cannot express it.
     ///
     /// - Parameter fullName: the header ``MQTTHeader/name``, if the message has it.
     fileprivate func mqttName(from fullName: [UInt8]?) -> String? {
-        let original = fullName ?? Array(topic.unescaped.utf8)
+        let original = fullName ?? Array(unescaped.utf8)
         // Other protocols allow topic names that are invalid in MQTT. Deliver such a name in its escaped form.
         let name = String(mqtt: original).flatMap { $0.hasMQTTWildcard ? nil : $0 }
-        return name ?? String(mqtt: topic.text.utf8)
+        return name ?? String(mqtt: text.utf8)
     }
+}
 
+extension Message {
     /// The encoded MQTT 5 properties that come from the message's headers. They are the same for all subscribers.
     fileprivate var sharedMQTTProperties: [UInt8] {
         var properties = MQTTProperties()
