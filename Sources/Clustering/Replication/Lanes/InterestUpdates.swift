@@ -40,8 +40,9 @@ package struct InterestUpdates {
         /// The number of the last topic that needs no more comparing with the filters. A new wildcard resets it to 0.
         /// Without one, the search covers only the topics that are newer than the scan.
         private var position: UInt64
-        /// The topics that were found by their exact names, and not by the search.
-        private var named: Set<TopicName> = []
+        /// The topics that were found by their exact names, and not by the search. The values are the topics' numbers,
+        /// which are much faster to sort than long names; 0 if the topic was not looked up.
+        private var named: [TopicName: UInt64] = [:]
         private var searched: [TopicName] = []
 
         init(_ change: Change, topics: PublishedTopics, stepSize: Int) {
@@ -55,7 +56,7 @@ package struct InterestUpdates {
         ///
         /// Topics that the peer already subscribes to are left out, because their messages may still be in transit. If
         /// an offset overtook those messages, the peer would think that they were lost.
-        var found: [TopicName] { searched + named.sorted() }
+        var found: [TopicName] { searched + named.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.map(\.key) }
 
         /// Stages the added filters. Returns false if the allowance ran out first.
         mutating func stage(in interest: inout PeerInterest, topics: PublishedTopics, allowance: inout Int) -> Bool {
@@ -74,8 +75,8 @@ package struct InterestUpdates {
                 if let name = filter.exact {
                     // Looking up the topic drops the names that have no offset to report, and yields a spelling that
                     // is cheap to compare.
-                    let topic: TopicName? = isLarge || !name.isComposed ? topics.spelling(of: name) : name
-                    if let topic, !interest.wants(topic) { named.insert(topic) }
+                    let topic = isLarge || !name.isComposed ? topics.entry(of: name) : (number: 0, name: name)
+                    if let topic, !interest.wants(topic.name) { named[topic.name] = topic.number }
                 } else {
                     position = 0
                 }
@@ -91,7 +92,7 @@ package struct InterestUpdates {
                 allowance -= 1
                 position = topic.number
                 guard filters.hasMatch(for: topic.name), !interest.wants(topic.name) else { continue }
-                named.remove(topic.name)
+                named[topic.name] = nil
                 searched.append(topic.name)
             }
             return true

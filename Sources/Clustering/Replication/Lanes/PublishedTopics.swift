@@ -49,10 +49,10 @@ package struct PublishedTopics {
         return nil
     }
 
-    /// Returns `name` in the Unicode spelling that the list uses; nil if the topic is not in the list.
-    func spelling(of name: TopicName) -> TopicName? {
-        guard let index = position(of: name) else { return nil }
-        return entries[index].name
+    /// Returns a topic's number, and its name as it is spelled in this list; nil if the topic is not in the list.
+    func entry(of name: TopicName) -> (number: UInt64, name: TopicName)? {
+        guard let index = position(of: name), let spelling = entries[index].name else { return nil }
+        return (entries[index].number, spelling)
     }
 
     private func position(of name: TopicName) -> Int? {
