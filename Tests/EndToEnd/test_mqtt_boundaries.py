@@ -148,7 +148,16 @@ def test_a_twin_also_counts_if_it_is_long_or_has_only_a_rule(guarded, connect_cl
     assert [Client(guarded, password=ann).publish(name, b"1") for name in (long, "ruled/jos%C3%A9")] == [0x83, 0x83]
 
 
-def test_a_user_cannot_block_a_topic_by_creating_its_twin(guarded, connect_client, topic):
+def test_a_will_or_an_alias_does_not_reach_the_twin_of_a_private_topic(guarded, connect_client, topic):
+    name, ann, alias = f"{topic}/a%23", token("ann", ["user"]), b"\x23\0\1"
+    connect_client(guarded, ann).create(name, permission=OWNER_ONLY)
+    assert Client(guarded, password=ann, will=Will(name)).code == 0x83
+    client = Client(guarded, password=ann)
+    assert [client.publish(each, b"1", retain=True, properties=alias) for each in (name, "")] == [0x83, 0x83]
+    assert guarded.call("GET", path(f"{topic}/a%2523"))[0] == 404
+
+
+def test_a_user_cannot_block_an_existing_topic_by_creating_its_twin(guarded, connect_client, topic):
     ann, eve = Client(guarded, password=token("ann", ["user"])), connect_client(guarded, token("eve", ["user"]))
     assert ann.publish(f"{topic}/old%23", b"1") == 0
     eve.create(f"{topic}/old%23")
