@@ -14,6 +14,7 @@ from tokens import auth_flags, token
 
 ONE_IN_FLIGHT = b"\x21\0\1"
 OWNER_ONLY = 127 << 7
+INBOX = OWNER_ONLY | 4 | 8 | 32  # Everybody may publish, but only the owner may read.
 CONFIGURATION = """
 anonymous: guest
 roles:
@@ -140,6 +141,21 @@ def test_a_message_for_a_private_topic_does_not_go_to_its_escaped_twin(guarded, 
     connect_client(guarded, ann).create(name, permission=OWNER_ONLY)
     assert Client(guarded, password=ann).publish(name, b'"secret"') == 0x83
     assert eve.history(twin) == [] if has_twin else guarded.call("GET", path(twin))[0] == 404
+
+
+def test_an_older_twin_does_not_get_the_messages_for_another_users_inbox(guarded, connect_client, topic):
+    eve, twin = connect_client(guarded, token("eve", ["user"])), f"{topic}/a%2523"
+    eve.create(twin)
+    connect_client(guarded, token("ann", ["user"])).create(f"{topic}/a%23", permission=INBOX)
+    assert Client(guarded, password=token("bob", ["user"])).publish(f"{topic}/a%23", b'"secret"') == 0x83
+    assert eve.history(twin) == []
+
+
+def test_a_private_twin_does_not_block_the_owner_of_an_older_topic(guarded, connect_client, topic):
+    ann = Client(guarded, password=token("ann", ["user"]))
+    assert ann.publish(f"{topic}/a%23", b"1") == 0
+    connect_client(guarded, token("eve", ["user"])).create(f"{topic}/a%23", permission=INBOX)
+    assert ann.publish(f"{topic}/a%23", b"2") == 0
 
 
 def test_a_twin_also_counts_if_it_is_long_or_has_only_a_rule(guarded, connect_client):

@@ -83,14 +83,16 @@ package final class PublishValidator {
                 + "use another protocol, or a name without %")
     }
 
-    /// A twin must be protected by the configuration, be the client's own, or be the older topic. Otherwise, anybody
-    /// could block a topic by creating its twin.
+    /// A twin must be private, the client's own, or the older topic. Otherwise, anybody could block a topic by creating
+    /// its twin. Even a private twin cannot block the owner of an older topic.
     private func takesPrecedence(_ twin: TopicName, over name: TopicName, for principal: Principal) -> Bool {
         if context.access.protects(twin, butNot: name) { return true }
         guard let other = context.topics[twin]?.definition else { return false }
         guard let target = context.topics[name]?.definition else { return true }
-        let isOwn = !principal.isAnonymous && other.hasOwner(principal.user) && !target.hasOwner(principal.user)
-        return isOwn || other.created < target.created
+        if other.created < target.created { return true }
+        let isPrivate = other.settings.permission.isPrivate
+        if principal.isAnonymous { return isPrivate }
+        return !target.hasOwner(principal.user) && (isPrivate || other.hasOwner(principal.user))
     }
 
     /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.

@@ -135,6 +135,11 @@ struct CentrifugoChannel {
         publish.acceptsMemoryTopic = true
         publish.createsTopic = topicDefaults(isOwnedByUser: settings.usesRoles, isNamedByBackend: isFromBackend)
         publish.headers = headers
+        if isPlain, !topic.text.hasSameBytes(as: name), let literal = try? TopicName(name), literal.isComposed,
+            Self.name(of: literal) == name
+        {
+            publish.twin = literal
+        }
         if topic.isShortened { publish.headers.append(MessageHeader(name: Self.nameHeader, value: Array(name.utf8))) }
         return publish
     }
