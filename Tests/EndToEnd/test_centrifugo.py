@@ -175,6 +175,7 @@ async def test_a_responder_on_another_node_answers_an_rpc(nodes, name, protobuf)
             request = await asyncio.to_thread(responder.other)
             responder.ask("reply", replyTo=request["replyTo"], message=request["data"] + 1)
             assert (await pending).data == (b"21" if protobuf else 21)
+            assert request["user"] == "$centrifugo/ann"  # She must not pass for the Roost user `ann`.
 
 
 # MARK: Permissions

@@ -1,6 +1,6 @@
 import Model
 
-/// The name under which a foreign user writes rows (see ``Principal/isForeign``).
+/// The name under which a foreign user writes rows and sends requests (see ``Principal/isForeign``).
 ///
 /// The nodes trust the publisher of a row: if Ann wrote the last version herself, they assume that she knows its
 /// readers. A record does not say whether its publisher is foreign, so the name itself must differ from Ann's.

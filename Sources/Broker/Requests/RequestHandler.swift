@@ -18,9 +18,9 @@ final class RequestHandler {
     func request(
         _ command: Command.Ask, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let (connection, user) = (
-            context.sessions[sessionIndex].connection, context.sessions[sessionIndex].principal.user
-        )
+        let principal = context.sessions[sessionIndex].principal
+        let connection = context.sessions[sessionIndex].connection
+        let user = ForeignWriter.name(of: principal) ?? principal.user
         let permissions: TopicPermissions
         do throws(Refusal) {
             permissions = try authorizeRequest(on: command.topic, sessionIndex, &turn).get()

@@ -89,7 +89,9 @@ package struct RequestRouter {
         _ sessionIndex: SessionIndex,
         avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
-        let (connection, user) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal.user)
+        let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
+        // A responder decides by this name what to reveal, so a foreign user must not pass for a Roost user.
+        let user = ForeignWriter.name(of: principal) ?? principal.user
         let number = turn.nextNumber()
         let deadline = turn.now.monotonic + command.timeout
         requests[number] = PendingRequest(
