@@ -131,7 +131,7 @@ def test_a_websocket_message_with_many_packets_takes_several_turns(node):
             assert wire.recv(LIMIT).count(packet(0xD0)) == count
 
 
-@pytest.mark.parametrize("level", ["jos%C3%A9", "ann%2Bwork", "dialog%23ann"])
+@pytest.mark.parametrize("level", ["jos%C3%A9", "ann%2Bwork", "dialog%23ann", "Doe%2CJohn", "e%CC%81"])
 @pytest.mark.parametrize("has_twin", [False, True])
 def test_a_message_for_a_private_topic_does_not_go_to_its_escaped_twin(guarded, connect_client, topic, level, has_twin):
     name, ann = f"{topic}/{level}", token("ann", ["user"])
@@ -173,11 +173,12 @@ def test_a_will_or_an_alias_does_not_reach_the_twin_of_a_private_topic(guarded, 
     assert guarded.call("GET", path(f"{topic}/a%2523"))[0] == 404
 
 
-def test_a_user_cannot_block_an_existing_topic_by_creating_its_twin(guarded, connect_client, topic):
+def test_an_open_or_hidden_twin_does_not_block_a_topic(guarded, connect_client, topic):
     ann, eve = Client(guarded, password=token("ann", ["user"])), connect_client(guarded, token("eve", ["user"]))
     assert ann.publish(f"{topic}/old%23", b"1") == 0
     eve.create(f"{topic}/old%23")
     eve.create(f"{topic}/hidden%23", permission=OWNER_ONLY)
     eve.create(f"{topic}/a%2Cb")  # MQTT calls this topic `a,b`.
-    for level in ("old%23", "hidden%23", "a%2Cb"):
+    eve.create(f"{topic}/open%23")
+    for level in ("old%23", "open%23", "hidden%23", "a%2Cb"):
         assert ann.publish(f"{topic}/{level}", b"2") == 0

@@ -149,16 +149,18 @@ def test_an_mqtt_message_for_a_restricted_channel_does_not_go_to_an_open_topic(s
     assert service.publish("team:c%23ann", b'"secret"') == 0x83
 
 
-def test_a_publication_for_a_private_topic_does_not_go_to_its_escaped_twin(tmp_path):
+@pytest.mark.parametrize("name", ["jos%C3%A9", "ann%2Bwork", "Doe%2CJohn"])
+def test_a_publication_for_a_private_topic_does_not_go_to_its_escaped_twin(tmp_path, name):
+    twin = name.replace("%", "%25")
     with start(tmp_path) as (node,), live(node, token("ann", ["user"])) as ann, live(node, EVE) as eve:
-        eve.create("jos%25C3%25A9")
-        ann.create("jos%C3%A9", permission=127 << 7)
+        eve.create(twin)
+        ann.create(name, permission=127 << 7)
         with pytest.raises(cent.CentApiResponseError):
-            publish(node, "jos%C3%A9", "secret")
-        assert eve.history("jos%25C3%25A9") == []
+            publish(node, name, "secret")
+        assert eve.history(twin) == []
 
 
 def test_a_twin_does_not_block_a_channel_in_a_namespace(tmp_path):
-    with start(tmp_path) as (node,), live(node, EVE) as eve:
-        eve.create("small:jos%C3%A9")
+    with start(tmp_path) as (node,), live(node, ADMIN) as admin:
+        admin.create("small:jos%C3%A9", permission=127 << 7)
         assert publish(node, "small:jos%C3%A9", "news").offset == 1

@@ -79,20 +79,17 @@ package final class PublishValidator {
             takesPrecedence(twin, over: publish.topic, for: principal)
         else { return nil }
         return .invalidMessage(
-            "this protocol cannot publish to the topic \"\(twin)\", and would use \"\(publish.topic)\" instead: "
+            "in this protocol, the name means the topic \"\(publish.topic)\", not the private topic \"\(twin)\": "
                 + "use another protocol, or a name without %")
     }
 
-    /// A twin must be private, the client's own, or the older topic. Otherwise, anybody could block a topic by creating
-    /// its twin. Even a private twin cannot block the owner of an older topic.
+    /// Only a private twin counts, because an open one has no secrets. Anybody may be able to create a twin, so it does
+    /// not block the owner of an older topic.
     private func takesPrecedence(_ twin: TopicName, over name: TopicName, for principal: Principal) -> Bool {
         if context.access.protects(twin, butNot: name) { return true }
-        guard let other = context.topics[twin]?.definition else { return false }
+        guard let other = context.topics[twin]?.definition, other.settings.permission.isPrivate else { return false }
         guard let target = context.topics[name]?.definition else { return true }
-        if other.created < target.created { return true }
-        let isPrivate = other.settings.permission.isPrivate
-        if principal.isAnonymous { return isPrivate }
-        return !target.hasOwner(principal.user) && (isPrivate || other.hasOwner(principal.user))
+        return principal.isAnonymous || !target.hasOwner(principal.user) || other.created < target.created
     }
 
     /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.

@@ -32,9 +32,7 @@ extension Command.Publish {
         contentType = ContentType(detecting: payload)
         createsTopic = settings.topicDefaults
         acceptsMemoryTopic = true
-        if !name.text.hasSameBytes(as: packet.topic), let literal = try? TopicName(packet.topic), literal.isComposed,
-            literal.mqttName(from: nil) == packet.topic
-        {
+        if !name.text.hasSameBytes(as: packet.topic), let literal = try? TopicName(packet.topic), literal.isComposed {
             twin = literal
         }
         headers = [MessageHeader(name: MQTTHeader.qos, value: [packet.qos.rawValue])]
