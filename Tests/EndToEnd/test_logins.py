@@ -88,6 +88,17 @@ def test_a_login_cannot_be_renewed_after_the_user_was_replaced(tmp_path):
         assert status == 401 and "the password has changed" in answer["error"]["message"]
 
 
+def test_only_a_trusted_page_can_renew_the_login_in_a_cookie(tmp_path):
+    (tmp_path / "open.yaml").write_text('anonymous: user\norigins: ["*", "https://app.example"]\n')
+    flags = [*login_flags(tmp_path, "ann"), "--config", str(tmp_path / "open.yaml")]
+    with Cluster(1, *flags, token=token("root", ["admin"])) as (node,):
+        cookie = {"Cookie": "token=" + login(node, "127.0.0.1", PASSWORD)[2]["data"]["token"]}
+        for origin, status in [("https://app.example", 200), ("https://evil.example", 401), (None, 401)]:
+            with closing(http.client.HTTPConnection(node.front, timeout=LIMIT)) as client:
+                client.request("POST", "/api/v1/auth/refresh", headers=cookie | ({"Origin": origin} if origin else {}))
+                assert client.getresponse().status == status, origin
+
+
 def test_a_user_without_roles_does_not_get_the_default_role(tmp_path):
     flags, users = login_flags(tmp_path, "ann"), tmp_path / "users"
     users.write_text(users.read_text().replace(":user:", "::"))

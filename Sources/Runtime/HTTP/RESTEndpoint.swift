@@ -163,8 +163,8 @@ struct RESTEndpoint: Sendable {
     /// Exchanges a valid login token for a newer one.
     private func renewLogin(_ request: Request) async throws -> Response {
         // Run the normal authentication, which includes the origin check. Only web pages from an allowed origin may
-        // send their token in a cookie.
-        _ = try principal(request).get()
+        // send their token in a cookie. If the cookie was ignored, the request may still pass as anonymous.
+        guard try !principal(request).get().isAnonymous else { throw Refusal.authenticationRequired }
         let credentials = credentials(of: request)
         guard let token = credentials.token ?? credentials.cookie else { throw Refusal.authenticationRequired }
         let (newer, expiry) = try logins.renew(token)
