@@ -377,3 +377,23 @@ def test_a_group_keeps_its_backlog_in_a_memory_topic_when_it_moves(three, connec
     missing = set(range(20))
     while missing:
         missing -= set(successor.process(1))
+
+
+@pytest.mark.parametrize("method", ["destroy-topic", "stop-consuming"])
+def test_a_consumer_goes_on_if_it_loses_the_topic_that_it_is_reading(node, connect_client, consumer, topic, method):
+    writer, first = connect_client(node), consumer(node, expiry=600_000)
+    lost, kept = [f"{topic}/a/{number:03}" for number in range(150)], f"{topic}/z"
+    for name in [*lost, kept]:
+        writer.create(name)
+    first.consume(f"{topic}/a/#")
+    first.consume(kept)
+    first.close()
+    # Expired messages cause reads but no deliveries, so no acknowledgement wakes the consumer.
+    for name in lost:
+        writer.publish(name, 0, ttl=1)
+    resumed = consumer(node, expiry=600_000)
+    for name in reversed(lost) if method == "destroy-topic" else [f"{topic}/a/#"]:
+        resumed.send({"method": method, "attributes": {"topicName": name}})
+    writer.replicate(kept, "next")
+    while resumed.event().get("data") != "next":
+        pass
