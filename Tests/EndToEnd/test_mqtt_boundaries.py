@@ -21,7 +21,7 @@ roles:
   guest: {read: ["$retained"]}
   user: {read: ["#"], write: ["#"], create: ["#"]}
 retention: {messages: 50}
-topics: {"ruled/jos%C3%A9": {owner: ann, permission: owner}}
+topics: {"ruled/jos%C3%A9": {owner: ann, permission: owner}, "anns/#": {owner: ann}}
 """
 
 
@@ -151,11 +151,13 @@ def test_an_older_twin_does_not_get_the_messages_for_another_users_inbox(guarded
     assert eve.history(twin) == []
 
 
-def test_a_private_twin_does_not_block_the_owner_of_an_older_topic(guarded, connect_client, topic):
-    ann = Client(guarded, password=token("ann", ["user"]))
-    assert ann.publish(f"{topic}/a%23", b"1") == 0
-    connect_client(guarded, token("eve", ["user"])).create(f"{topic}/a%23", permission=INBOX)
-    assert ann.publish(f"{topic}/a%23", b"2") == 0
+def test_a_twin_that_was_created_in_the_writers_name_gets_no_private_messages(guarded, connect_client):
+    ann, eve = token("ann", ["user"]), connect_client(guarded, token("eve", ["user"]))
+    eve.create("anns/a%2523")
+    assert guarded.get(path("anns/a%2523"))["data"]["owner"] == "ann"
+    connect_client(guarded, ann).create("anns/a%23", permission=OWNER_ONLY)
+    assert Client(guarded, password=ann).publish("anns/a%23", b'"secret"') == 0x83
+    assert eve.history("anns/a%2523") == []
 
 
 def test_a_twin_also_counts_if_it_is_long_or_has_only_a_rule(guarded, connect_client):

@@ -76,20 +76,18 @@ package final class PublishValidator {
         let principal = context.sessions[sessionIndex].principal
         let definition = context.topics[twin]?.definition ?? authorizer.expectedDefinition(of: twin, for: principal)
         guard context.access.refusal(of: .write, on: twin, definition, for: principal) == nil,
-            takesPrecedence(twin, over: publish.topic, for: principal)
+            takesPrecedence(twin, over: publish.topic)
         else { return nil }
         return .invalidMessage(
             "in this protocol, the name means the topic \"\(publish.topic)\", not the private topic \"\(twin)\": "
                 + "use another protocol, or a name without %")
     }
 
-    /// Only a private twin counts, because an open one has no secrets. Anybody may be able to create a twin, so it does
-    /// not block the owner of an older topic.
-    private func takesPrecedence(_ twin: TopicName, over name: TopicName, for principal: Principal) -> Bool {
-        if context.access.protects(twin, butNot: name) { return true }
-        guard let other = context.topics[twin]?.definition, other.settings.permission.isPrivate else { return false }
-        guard let target = context.topics[name]?.definition else { return true }
-        return principal.isAnonymous || !target.hasOwner(principal.user) || other.created < target.created
+    /// Only a private twin counts, because an open one has no secrets. The owner and age of the topic `name` do not
+    /// matter: an attacker can create it first, even in the publisher's name.
+    private func takesPrecedence(_ twin: TopicName, over name: TopicName) -> Bool {
+        context.access.protects(twin, butNot: name)
+            || context.topics[twin]?.definition.settings.permission.isPrivate == true
     }
 
     /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.
