@@ -77,7 +77,9 @@ extension RowHead {
         }
         // Whoever updates a row is an admin or one of the update's former readers.
         guard case .some(let earlier) = former else { return true }
-        guard let message, !isScheduled else { return !lost.covers(earlier) }
+        // Without its message, this version may be a creation or the owner's deletion. Neither needs a reader.
+        guard let message else { return !lost.covers(earlier) || readers != lost }
+        if isScheduled { return !lost.covers(earlier) }
         return earlier.users.containsSorted(message.publisher) || !earlier.groups.allSatisfy(lost.groups.containsSorted)
     }
 }

@@ -224,6 +224,56 @@ struct RowTests {
         #expect(refusals == expected)
     }
 
+    /// Every sequence of up to `length` changes that Eve can try on the row `a`.
+    private func changesByEve(upTo length: Int, owner: String) -> [[Draft]] {
+        guard length > 0 else { return [[]] }
+        let eve = Principal(user: "eve", roles: [])
+        func change(_ payload: String, _ readers: RowDraft.Readers) -> Draft {
+            let row = RowDraft(readers: readers, rights: .all, writer: eve, owner: owner)
+            return draft("a", payload, user: "eve").with(row: row)
+        }
+        let lists: [[String]] = [[], ["eve"], ["ann"], ["ann", "eve"]]
+        var changes: [Draft] = lists.map { change("1", .changed(RowReaders(users: $0, groups: []))) }
+        changes += [change("1", .changed(nil)), change("null", .kept)]
+        var sequences: [[Draft]] = [[]]
+        for rest in changesByEve(upTo: length - 1, owner: owner) {
+            for first in changes { sequences.append([first] + rest) }
+        }
+        return sequences
+    }
+
+    /// Whether Ann's next write without readers would be accepted, and readable by others.
+    private func leaks(_ pair: Pair, on node: Int) -> Bool {
+        var pair = pair
+        guard pair.publish(write(by: "ann"), on: node) == nil else { return false }
+        return pair.written[node].last?.record.message?.row?.readers?.users != ["ann"]
+    }
+
+    @Test("keeps an update private, whatever an intruder does around a conflict", arguments: ["", "eve"])
+    func everyTakeover(owner: String) throws {
+        func running(_ changes: [Draft], after pair: Pair) -> Pair? {
+            var pair = pair
+            guard changes.allSatisfy({ pair.publish($0, on: 1) == nil }) else { return nil }
+            pair.replicate()
+            return pair
+        }
+        let (short, long) = (changesByEve(upTo: 2, owner: owner), changesByEve(upTo: 3, owner: owner))
+        for (first, before) in short.enumerated() {
+            guard var prepared = running(before, after: try makePair()),
+                prepared.publish(write(by: "ann", for: ["ann"]), on: 0) == nil
+            else { continue }
+            for (second, during) in long.enumerated() {
+                guard let merged = running(during, after: prepared) else { continue }
+                for (third, after) in short.enumerated() {
+                    guard let pair = running(after, after: merged), leaks(pair, on: 0) || leaks(pair, on: 1)
+                    else { continue }
+                    Issue.record("the update leaks after the sequences \(first), \(second) and \(third)")
+                    return
+                }
+            }
+        }
+    }
+
     /// A run of the user's schedule, which writes the row `a`.
     private func scheduledWrite(by user: String, for users: [String]? = nil) -> Draft {
         var row = write(by: user, for: users).row
