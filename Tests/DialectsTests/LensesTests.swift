@@ -163,6 +163,7 @@ struct LensesTests {
             (#"{"sql": "SET live.aggs = 1; SELECT 1"}"#, "must be true or false"),
             (#"{"sql": "SHOW VIEWS"}"#, "use SHOW TABLES"),
             (#"{"sql": "DESCRIBE TABLE"}"#, "and a name"), (#"{"sql": "SET parallel = 2; SELECT 1"}"#, "cannot be set"),
+            (#"{"sql": "SET max.size = \#(String(repeating: "0", count: 256))1; SELECT 1"}"#, "the limit is 256"),
             (#"{"sql": "SET max.size = 0; SELECT 1"}"#, "above 0"),
             (#"{"sql": "SET max.query.time = 1125899906842623; SELECT 1", "stats": 100}"#, "at most 1099511627775"),
         ])

@@ -30,7 +30,13 @@ struct LensesSettings: Equatable {
         return (String(rest), settings)
     }
 
+    /// The maximum length of `name = value` in bytes. Comparing long text with combining marks is slow.
+    private static let assignmentLimit = 256
+
     private mutating func set(_ assignment: Substring) throws(Refusal) {
+        guard assignment.utf8.count <= Self.assignmentLimit else {
+            throw .queryWrong("a setting has \(assignment.utf8.count) bytes; the limit is \(Self.assignmentLimit)")
+        }
         let parts = assignment.split(separator: "=", maxSplits: 1)
         guard parts.count == 2 else {
             throw .queryWrong("\"SET \(assignment.excerpt())\" must be SET name = value")
