@@ -144,6 +144,34 @@ def test_sockets_are_served_between_the_turns_of_wildcard_subscriptions(node):
     assert any(is_ping_answered_early() for _ in range(10))
 
 
+def test_a_small_request_overtakes_costly_ones_whose_ends_were_held_back(node):
+    create_rooms(node, 1)
+
+    def publish(**attributes):
+        attributes |= {"topicName": "rooms/1", "message": 1, "ack": "accepted"}
+        return masked(0x81, json.dumps({"id": 1, "method": "publish", "attributes": attributes}).encode())
+
+    small, costly = publish(), publish(padding=[0] * 300_000)
+    with contextlib.ExitStack() as stack:
+        flood = [stack.enter_context(contextlib.closing(Wire(node, token=EVE))) for _ in range(60)]
+        other = stack.enter_context(contextlib.closing(Wire(node, token=ANN)))
+        for wire in flood:
+            wire.socket.sendall(costly[: -len(small)])
+        # Each round trip lets the node read more of the unfinished messages.
+        for _ in range(100):
+            other.say("get-topic", topicName="rooms/1", id="wait")
+            other.answer("wait")
+        node.pause()
+        try:
+            for wire in flood:
+                wire.socket.sendall(costly[-len(small) :])
+            other.socket.sendall(small)
+        finally:
+            node.resume()
+        offsets = sorted(wire.answer(1)["offset"] for wire in flood)
+        assert other.answer(1)["offset"] < offsets[-5]
+
+
 def test_sockets_are_served_during_a_flood_of_empty_messages(node):
     create_rooms(node, 1)
 

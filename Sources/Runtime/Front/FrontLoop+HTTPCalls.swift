@@ -79,6 +79,8 @@ final class PostponedRequests: ScheduledInput {
         loop.input.enqueue(self, waitingBytes: 0)
     }
 
+    var inputOwner: InputOwner { loop.inputOwner(of: connection, at: loop.client(connection)?.address) }
+
     /// Adds a request behind the requests that are still waiting to be submitted. If none are waiting, returns false
     /// and does not add the request.
     func append(_ request: Request) -> Bool {

@@ -168,6 +168,12 @@ package final class FrontLoop {
         shard.load(of: connection, branches: branches)
     }
 
+    /// The session's user. A client that is anonymous or has no session counts by its `address`.
+    func inputOwner(of connection: ConnectionID?, at address: NetworkAddress?) -> InputOwner {
+        let user = connection.flatMap { shard.load(of: $0, branches: []) }?.user
+        return .client(QuotaOwner(user: user ?? "", address: address?.subscriber))
+    }
+
     func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {
         shard.memory(of: connection, branches: branches)
     }

@@ -453,6 +453,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 }
 
 extension HTTPRelay: ScheduledInput {
+    var inputOwner: InputOwner { .httpConnection(ObjectIdentifier(self)) }
+
     func runTurn() {
         isScheduled = false
         step()

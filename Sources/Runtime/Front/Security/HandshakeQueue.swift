@@ -1,5 +1,3 @@
-import DequeModule
-
 /// Decides which TLS connection of a loop may run the next expensive step, such as a part of a handshake. Also decides
 /// when the loop must pause this work to serve its other sockets.
 ///
@@ -17,8 +15,8 @@ package struct HandshakeQueue<Address: Hashable, Connection> {
     /// handshakes priority. A handshake is *answered* once the node has sent anything to the client.
     package static var answeredPerNew: Int { 3 }
 
-    private var new = RoundRobin()
-    private var answered = RoundRobin()
+    private var new = RoundRobin<Address, Connection>()
+    private var answered = RoundRobin<Address, Connection>()
     private var answeredInARow = 0
     private var spent = Duration.zero
 
@@ -33,12 +31,12 @@ package struct HandshakeQueue<Address: Hashable, Connection> {
     /// the loop must pause its handshakes.
     package mutating func next(isOpen: (Connection) -> Bool) -> Connection? {
         guard spent < Self.turnLength else { return nil }
-        if answeredInARow < Self.answeredPerNew, let connection = answered.next(isOpen) {
+        if answeredInARow < Self.answeredPerNew, let connection = answered.next(where: isOpen) {
             answeredInARow += 1
             return connection
         }
         answeredInARow = 0
-        return new.next(isOpen) ?? answered.next(isOpen)
+        return new.next(where: isOpen) ?? answered.next(where: isOpen)
     }
 
     /// Records how long the loop spent on one step of a handshake. Returns true if the loop must now pause its
@@ -49,29 +47,4 @@ package struct HandshakeQueue<Address: Hashable, Connection> {
     }
 
     package mutating func endPause() { spent = .zero }
-
-    /// One queue for each address. The addresses take turns.
-    private struct RoundRobin {
-        private var queues: [Address: Deque<Connection>] = [:]
-        private var order = Deque<Address>()
-
-        mutating func append(_ connection: Connection, from address: Address) {
-            if queues.index(forKey: address) == nil { order.append(address) }
-            queues[address, default: []].append(connection)
-        }
-
-        mutating func next(_ isOpen: (Connection) -> Bool) -> Connection? {
-            while let address = order.popFirst(), var queue = queues.removeValue(forKey: address) {
-                while let connection = queue.popFirst() {
-                    guard isOpen(connection) else { continue }
-                    if !queue.isEmpty {
-                        queues[address] = queue
-                        order.append(address)
-                    }
-                    return connection
-                }
-            }
-            return nil
-        }
-    }
 }

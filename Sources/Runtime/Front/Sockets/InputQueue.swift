@@ -1,19 +1,21 @@
-import DequeModule
 import Model
 
 /// Decides which connection may process its postponed input next.
 ///
 /// The *cost* of a connection is the expected time to process its input. Connections with a similar cost form a class.
-/// Every class gets the same share of time, and the connections within a class take turns. So a cheap request does not
-/// wait for thousands of costly ones, and costly ones still make progress.
-package struct InputQueue<Connection> {
+/// Every class gets the same share of time. So a cheap request does not wait for thousands of costly ones, and costly
+/// ones still make progress.
+///
+/// A client can make costly input look cheap, for example by compressing it. So within a class, the owners of the
+/// connections take turns. Opening more connections does not give an owner more turns.
+package struct InputQueue<Owner: Hashable, Connection> {
     /// The highest processing time that still falls into the cheapest cost class. The limit doubles with each class (64
     /// µs, 128 µs, and so on). The last class has no limit.
     private static var lowestCost: Duration { .microseconds(64) }
     private static var classCount: Int { 16 }
 
     private struct CostClass {
-        var waiting = Deque<Connection>()
+        var waiting = RoundRobin<Owner, Connection>()
         var timeUsed = Duration.zero
     }
 
@@ -28,13 +30,13 @@ package struct InputQueue<Connection> {
 
     package var isEmpty: Bool { classes.allSatisfy { $0.waiting.isEmpty } }
 
-    package mutating func append(_ connection: Connection, cost: Duration) {
+    package mutating func append(_ connection: Connection, from owner: Owner, cost: Duration) {
         let multiple = max(0, cost.nanoseconds / Self.lowestCost.nanoseconds)
         let index = min(multiple.bitWidth - multiple.leadingZeroBitCount, Self.classCount - 1)
         // A cost class uses no time while it is empty. Raise its `timeUsed` to the lowest value among the busy classes
         // (`baseline`). Otherwise, this class would get every turn until it had caught up with them.
         if classes[index].waiting.isEmpty { classes[index].timeUsed = max(classes[index].timeUsed, baseline) }
-        classes[index].waiting.append(connection)
+        classes[index].waiting.append(connection, from: owner)
     }
 
     /// Removes and returns the connection that runs next. After the connection has run, pass the elapsed time to
@@ -46,7 +48,7 @@ package struct InputQueue<Connection> {
         }
         guard let index = best else { return nil }
         (current, baseline) = (index, classes[index].timeUsed)
-        return classes[index].waiting.popFirst()
+        return classes[index].waiting.next()
     }
 
     package mutating func count(_ time: Duration) { classes[current].timeUsed += time }

@@ -1,8 +1,17 @@
 import Model
 import NIOCore
 
+/// Whose turn a connection uses in the ``InputScheduler``.
+enum InputOwner: Hashable {
+    case client(QuotaOwner)
+    /// An HTTP connection has turns of its own. Its user is not known yet, and its address may be that of a proxy.
+    case httpConnection(ObjectIdentifier)
+}
+
 /// A connection whose input can wait in the ``InputScheduler``.
 protocol ScheduledInput: AnyObject {
+    var inputOwner: InputOwner { get }
+
     /// The time that the event loop has recently spent on this connection's postponed input.
     var usage: RecentUsage { get set }
 
@@ -30,7 +39,7 @@ final class InputScheduler {
     private let eventLoop: any EventLoop
     private let pause: LoopPause
     /// The connections whose input is waiting to be processed. Each connection appears at most once.
-    private var queue = InputQueue<any ScheduledInput>()
+    private var queue = InputQueue<InputOwner, any ScheduledInput>()
     private var isRoundDue = false
     /// The nanoseconds spent in ``runImmediately(_:)`` during this iteration of the loop.
     private var immediateTime: Int64 = 0
@@ -74,7 +83,8 @@ final class InputScheduler {
 
     /// Queues a connection. When its turn comes, the scheduler calls ``ScheduledInput/runTurn()`` once.
     func enqueue(_ connection: any ScheduledInput, waitingBytes: Int) {
-        queue.append(connection, cost: connection.usage.time(at: now) + Self.costPerByte * waitingBytes)
+        let cost = connection.usage.time(at: now) + Self.costPerByte * waitingBytes
+        queue.append(connection, from: connection.inputOwner, cost: cost)
         scheduleRound()
     }
 
