@@ -156,6 +156,14 @@ package final class Consumer {
         turn.schedule(.consumer(id, .retry), at: turn.now.monotonic + delay)
     }
 
+    /// Stops reading a topic, and forgets the consumer's position in its generations up to `generation`.
+    func forget(_ name: TopicName, through generation: UInt32 = .max, _ topics: inout Topics, _ turn: inout Turn) {
+        let wasReading = reader.isReading
+        reader.forget(name, through: generation, &topics)
+        // The other topics were waiting for the result of the read that has just been abandoned.
+        if wasReading, !reader.isReading { retry(after: TopicWork.pause, &turn) }
+    }
+
     /// Sends a notice to the consumer's client, if it has one.
     func notify(_ notice: Notice, _ turn: inout Turn) {
         if let connection { turn.emit(.notify(connection, notice)) }

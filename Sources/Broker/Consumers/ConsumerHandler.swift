@@ -235,10 +235,7 @@ final class ConsumerHandler {
             turn.countUpdates(1)
             consumer.window.requeueSetAside(of: name)
             consumers.groups[consumer.key]?.stopWaiting(name)
-            let wasReading = consumer.reader.isReading
-            consumer.reader.forget(name, through: generation, &context.topics)
-            // The consumer's other topics were waiting for the result of the read that has just been abandoned.
-            if wasReading, !consumer.reader.isReading { consumer.retry(after: TopicWork.pause, &turn) }
+            consumer.forget(name, through: generation, &context.topics, &turn)
         }
     }
 

@@ -511,9 +511,7 @@ final class ConsumerLifecycle {
                 consumer.reader.advance(to: context.topics[topic].delivered, in: name)
             case .resume: consumer.reader.catchUp(in: name)
             case .forget:
-                let wasReading = consumer.reader.isReading
-                if !consumer.subscriptions.hasMatch(for: name) { consumer.reader.forget(name, &context.topics) }
-                if wasReading, !consumer.reader.isReading { consumer.retry(after: TopicWork.pause, &turn) }
+                if !consumer.subscriptions.hasMatch(for: name) { consumer.forget(name, &context.topics, &turn) }
             }
         }
         memoryLimiter.limitMemory(of: consumer, &turn)
