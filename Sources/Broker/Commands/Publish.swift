@@ -110,7 +110,7 @@ extension Command {
         }
 
         /// Another topic that the client may mean. MQTT stores the name `a%23` as `a%2523`, but also shows the topic
-        /// `a%23` under that name, because it cannot express `a#`.
+        /// `a%23` under that name, because it cannot express `a#`. Centrifugo channels have the same ambiguity.
         package var twin: TopicName? {
             get { fields.value.twin }
             set { fields.value.twin = newValue }
