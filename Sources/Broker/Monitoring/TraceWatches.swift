@@ -361,7 +361,7 @@ package struct TraceWatches {
     mutating func trace(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ loop: LoopView, _ turn: inout Turn
     ) {
-        let author = ForeignWriter.user(of: message.publisher)
+        let author = ForeignUser.user(of: message.publisher)
         for index in watches.indices {
             let subject = watches[index].subject
             guard subject.includes(message.topic) else { continue }

@@ -157,7 +157,7 @@ final class Publisher {
         of publish: Command.Publish, to definition: TopicDefinition?, _ level: Acknowledgement, row: RowDraft? = nil,
         _ sessionIndex: SessionIndex
     ) -> Draft {
-        let foreignWriter = row == nil ? nil : ForeignWriter.name(of: context.sessions[sessionIndex].principal)
+        let foreignWriter = row == nil ? nil : ForeignUser.name(of: context.sessions[sessionIndex].principal)
         return Draft(
             topic: publish.topic, generation: definition?.generation, event: publish.event, key: publish.key,
             publisher: publish.publisher ?? foreignWriter ?? context.sessions[sessionIndex].principal.user,

@@ -20,7 +20,7 @@ final class RequestHandler {
     ) {
         let principal = context.sessions[sessionIndex].principal
         let connection = context.sessions[sessionIndex].connection
-        let user = ForeignWriter.name(of: principal) ?? principal.user
+        let user = principal.requesterName
         let permissions: TopicPermissions
         do throws(Refusal) {
             permissions = try authorizeRequest(on: command.topic, sessionIndex, &turn).get()

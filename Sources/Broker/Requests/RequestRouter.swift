@@ -90,8 +90,7 @@ package struct RequestRouter {
         avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
-        // A responder decides by this name what to reveal, so a foreign user must not pass for a Roost user.
-        let user = ForeignWriter.name(of: principal) ?? principal.user
+        let user = principal.requesterName
         let number = turn.nextNumber()
         let deadline = turn.now.monotonic + command.timeout
         requests[number] = PendingRequest(

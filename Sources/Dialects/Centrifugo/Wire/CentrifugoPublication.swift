@@ -11,7 +11,7 @@ enum CentrifugoPublication {
 
     static func fields(of message: Message, offset: UInt64?) -> [CentrifugoField] {
         let info = message.header(infoHeader).map {
-            CentrifugoInfo(json: $0).fields(user: ForeignWriter.user(of: message.publisher), client: message.source)
+            CentrifugoInfo(json: $0).fields(user: ForeignUser.user(of: message.publisher), client: message.source)
         }
         let tags: [(key: String, value: CentrifugoField.Value)] = message.headers.filter { !$0.isReserved }.map {
             ($0.name, .text(String(decoding: $0.value, as: UTF8.self)))

@@ -4,7 +4,7 @@ import Model
 ///
 /// The nodes trust the publisher of a row: if Ann wrote the last version herself, they assume that she knows its
 /// readers. A record does not say whether its publisher is foreign, so the name itself must differ from Ann's.
-package enum ForeignWriter {
+package enum ForeignUser {
     /// A user's name cannot start with `$`.
     private static let prefix = "$centrifugo/"
 
@@ -18,4 +18,10 @@ package enum ForeignWriter {
         guard publisher.utf8.starts(with: prefix.utf8) else { return publisher }
         return String(decoding: publisher.utf8.dropFirst(prefix.utf8.count), as: UTF8.self)
     }
+}
+
+extension Principal {
+    /// The name that responders see. They decide by this name what to reveal, so a foreign user must not pass for a
+    /// Roost user.
+    var requesterName: String { ForeignUser.name(of: self) ?? user }
 }
