@@ -33,7 +33,23 @@ struct InputQueueTests {
     mutating func owners() {
         for connection in 100..<1_100 { queue.append(connection, from: "eve", cost: .zero) }
         for connection in 0..<2 { queue.append(connection, from: "ann", cost: .zero) }
-        #expect(run(6) { _ in .milliseconds(50) } == [100, 0, 101, 1, 102, 103])
+        #expect(run(6) { _ in .milliseconds(5) } == [100, 0, 101, 1, 102, 103])
+    }
+
+    @Test("delays others by at most two slow turns of one owner", arguments: [1, 16])
+    mutating func slowOwner(classes: Int) {
+        for number in 0..<32 { queue.append(100, from: "eve", cost: .microseconds(32 << (number % classes))) }
+        for connection in 0..<8 { queue.append(connection, from: "ann", cost: .zero) }
+        let served = run(10) { $0 == 100 ? .milliseconds(300) : .microseconds(20) }
+        #expect(served.filter { $0 != 100 } == Array(0..<8))
+    }
+
+    @Test("gives slow owners half of the time")
+    mutating func shareOfSlowOwners() {
+        for _ in 0..<100 { queue.append(1, from: "eve", cost: .zero) }
+        for _ in 0..<1_000 { queue.append(0, from: "ann", cost: .zero) }
+        let served = run(210) { $0 == 1 ? .milliseconds(20) : .milliseconds(1) }
+        #expect((10...11).contains(served.count { $0 == 1 }))
     }
 
     @Test("does not let cheap connections starve a costly one, however long they were idle")
