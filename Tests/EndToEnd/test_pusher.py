@@ -505,6 +505,21 @@ def test_a_private_prefix_without_a_dollar_keeps_roost_users_out_of_private_chan
             user.ask(method, topicName="own/news", **attributes)
 
 
+@pytest.mark.parametrize("role, setting", [("admin", "permission: owner\n"), ("user", '  "own/#": {owner: ann}\n')])
+def test_a_topic_created_for_a_group_is_closed_to_the_clients_of_its_public_channel(tmp_path, client, role, setting):
+    owner_and_group = 127 << 7 | 2 << 14
+    with Cluster(1, *auth_flags(tmp_path, APPS + setting), token=ADMIN) as (node,):
+        with live(node, token("ann", [role], groups=["staff"])) as ann:
+            ann.create("own/plans", permission=owner_and_group)
+            ann.create("own/news")
+            stranger = client(node, "own")
+            stranger.subscribe("news")
+            stranger.ask_for("plans", None)
+            stranger.expect("pusher:subscription_error")
+        with live(node, token("bob", ["user"], groups=["staff"])) as bob:
+            bob.history("own/plans")
+
+
 def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tmp_path, client):
     topic = "own/private-early"
     with Cluster(1, *auth_flags(tmp_path, "loops: 1\n"), token=ADMIN) as (node,):

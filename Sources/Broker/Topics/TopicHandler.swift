@@ -43,23 +43,26 @@ package final class TopicHandler {
         let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
         // Choose the user groups for the topic's permissions. If the creator is an admin, use all groups that the admin
         // belongs to, even if another user will own the topic.
-        let groups = session.principal.groups(
-            forTopicOf: context.access.isAdmin(session.principal) ? session.principal.user : defaultOwner)
+        let isAdmin = context.access.isAdmin(session.principal)
+        var groups = session.principal.groups(forTopicOf: isAdmin ? session.principal.user : defaultOwner)
+        // A reserved topic belongs to its application's group. But a stranger can be in that group, so it must not get
+        // the rights of a private mask that the creator has chosen, unless the channel needs a signature.
+        let choosesPrivacy = create.permission?.isPrivate == true && (isAdmin || defaultOwner == session.principal.user)
+        if let reservation, reservation.needsSignature || !choosesPrivacy { groups = [reservation.owner] }
         var creation = TopicCreation(
             name: create.name, kind: create.kind, durability: create.durability,
             owner: create.owner?.composed ?? defaultOwner,
-            groups: reservation.map { [$0.owner] } ?? groups,
+            groups: groups,
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? context.settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? defaultPermission(under: reservation)))
         creation.hasExplicitPermission = create.permission != nil
-        creation.isByAdmin = context.access.isAdmin(session.principal)
+        creation.isByAdmin = isAdmin
         if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
-        if !context.access.isAdmin(session.principal), let refusal = context.access.unclearRuleRefusal(for: create.name)
-        {
+        if !isAdmin, let refusal = context.access.unclearRuleRefusal(for: create.name) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
         let result = context.ledger.createTopic(creation)
