@@ -84,6 +84,19 @@ struct DeliveryLagTests {
         #expect(bench.closes.isEmpty)
     }
 
+    @Test("counts the search for the consumers of a deep topic as work, even if it finds none", arguments: [2, 120])
+    func deepTopic(levels: Int) {
+        let prefix = String(repeating: "a/", count: levels - 1)
+        for last in 0..<2 { bench.create("\(prefix)\(last)") }
+        let client = openConsumer(1)
+        bench.send(
+            .consumer(.subscribe([.init(.init(filter(prefix + "+/x")), guarantee: .unacknowledged)])), from: client)
+        bench.replicateAll()
+        for number in 0..<20 { bench.publish("\(prefix)\(number % 2)", "1") }
+        step()
+        #expect(bench.shard.isBehind == (levels == 120))
+    }
+
     @Test("serves the many connections of one user from the log", arguments: ["eve", ""])
     func filters(user: String) {
         expectPostponed(subscribe(filtered) { bench.open($0, Principal(user: user, roles: ["user"])) })
