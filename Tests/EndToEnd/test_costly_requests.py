@@ -134,6 +134,22 @@ def test_a_live_subscription_keeps_no_offsets_that_a_summary_entry_covers(node, 
     assert client.subscribe(topic)["cursor"] == summary
 
 
+def test_the_deep_filters_of_a_users_consumers_share_a_limit_on_levels(one_loop, connect_client):
+    first, second = connect_client(one_loop), connect_client(one_loop)
+    first.ask("open-consumer", consumer="first")
+    second.ask("open-consumer", consumer="second")
+    # Each filter has 128 levels, and its wildcard in another place.
+    filters = ["a" + "/" * place + "+" + "/" * (127 - place) for place in range(1, 10)]
+    for each in filters[:8]:
+        first.ask("consume", topicName=each)
+    with pytest.raises(Refused, match="1024 levels in total"):
+        second.ask("consume", topicName=filters[8])
+    second.ask("consume", topicName=filters[1].replace("a", "b"))
+    second.ask("consume", topicName="a/+/c/+/e/#")
+    first.ask("stop-consuming", topicName=filters[0])
+    second.ask("consume", topicName=filters[8])
+
+
 def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, connect_client, topic):
     client = connect_client(node)
     filters = [f"{topic}/{'/'.join(levels)}" for levels in itertools.product("+a", repeat=7)]

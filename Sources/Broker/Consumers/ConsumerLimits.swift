@@ -19,6 +19,9 @@ enum ConsumerLimits {
     /// The maximum number of different shapes among one user's filters on one event loop. A filter's *shape* is the
     /// placement of its wildcards. Only filters with more than ``shallowLevels`` levels count.
     static let deepShapesPerUser = 64
+    /// The maximum total number of levels in the shapes that count towards ``deepShapesPerUser``. It is lower than the
+    /// limit for ordinary subscriptions, because consumers' filters are searched for each message.
+    static let deepLevelsPerUser = 1_024
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which one user can have connected members. Admins are exempt.
     static let groupsPerUser = 200

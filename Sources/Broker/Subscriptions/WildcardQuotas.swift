@@ -19,11 +19,10 @@ struct WildcardQuotas {
     static let extraShapesPerUser = 1_024
 
     private struct Usage {
-        /// How many of the user's sessions use each deep shape. A shape is an arrangement of wildcards in a filter. It
-        /// is deep if it has more than ``ConsumerLimits/shallowLevels`` levels.
-        var deepShapes: [String: Int] = [:]
-        var deepLevels = 0
+        var deepShapes = DeepShapes()
         var extraShapes = 0
+
+        var isEmpty: Bool { deepShapes.isEmpty && extraShapes == 0 }
     }
 
     /// Contains only the users who use some of their quota.
@@ -40,9 +39,7 @@ struct WildcardQuotas {
                 "too many of this user's connections have more than \(Self.freeShapesPerSession) different "
                     + "arrangements of wildcards: unsubscribe from something, or use a broader filter")
         }
-        guard let levels = Self.deepLevels(in: shape), usage.deepShapes[shape] == nil,
-            usage.deepLevels + levels > Self.deepLevelsPerUser
-        else { return nil }
+        if usage.deepShapes.hasRoom(for: shape, levelLimit: Self.deepLevelsPerUser) { return nil }
         return .invalidMessage(
             "this user's connections have too many different arrangements of wildcards in filters with more than "
                 + "\(ConsumerLimits.shallowLevels) levels: use fewer levels")
@@ -53,11 +50,8 @@ struct WildcardQuotas {
     mutating func insert(_ shape: String, besides others: Int, for user: String) {
         var usage = users.removeValue(forKey: user) ?? Usage()
         if others >= Self.freeShapesPerSession { usage.extraShapes += 1 }
-        if let levels = Self.deepLevels(in: shape) {
-            if usage.deepShapes[shape] == nil { usage.deepLevels += levels }
-            usage.deepShapes[shape, default: 0] += 1
-        }
-        if usage.deepLevels > 0 || usage.extraShapes > 0 { users[user] = usage }
+        usage.deepShapes.insert(shape)
+        if !usage.isEmpty { users[user] = usage }
     }
 
     /// Call this when a session has no more filters of this shape (arrangement of wildcards). `others` is the number of
@@ -65,17 +59,7 @@ struct WildcardQuotas {
     mutating func remove(_ shape: String, besides others: Int, for user: String) {
         guard var usage = users.removeValue(forKey: user) else { return }
         if others >= Self.freeShapesPerSession { usage.extraShapes -= 1 }
-        if let count = usage.deepShapes[shape] {
-            usage.deepShapes[shape] = count > 1 ? count - 1 : nil
-            if count == 1 { usage.deepLevels -= SessionWildcards.levels(in: shape) }
-        }
-        if usage.deepLevels > 0 || usage.extraShapes > 0 { users[user] = usage }
-    }
-
-    /// Returns the number of levels in `shape`, which is a filter's arrangement of wildcards. Returns nil if the number
-    /// is at most ``ConsumerLimits/shallowLevels``.
-    private static func deepLevels(in shape: String) -> Int? {
-        let levels = SessionWildcards.levels(in: shape)
-        return levels > ConsumerLimits.shallowLevels ? levels : nil
+        usage.deepShapes.remove(shape)
+        if !usage.isEmpty { users[user] = usage }
     }
 }
