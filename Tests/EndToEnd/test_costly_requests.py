@@ -150,6 +150,21 @@ def test_the_deep_filters_of_a_users_consumers_share_a_limit_on_levels(one_loop,
     second.ask("consume", topicName=filters[8])
 
 
+def test_escaped_names_in_a_query_string_are_as_cheap_as_others(one_loop):
+    def cost(name):
+        request = f"GET /events?{(name + '&') * 3_000}topics=a HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
+
+        def ask():
+            for _ in range(300):
+                with connection(one_loop) as socket:
+                    socket.sendall(request)
+                    assert socket.recv(12) == b"HTTP/1.1 404"
+
+        return cpu_seconds(one_loop, ask)
+
+    assert cost("%41") < 2 * cost("A41") + 0.2
+
+
 def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, connect_client, topic):
     client = connect_client(node)
     filters = [f"{topic}/{'/'.join(levels)}" for levels in itertools.product("+a", repeat=7)]

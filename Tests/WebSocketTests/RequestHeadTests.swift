@@ -71,6 +71,13 @@ struct RequestHeadTests {
         #expect(head.queryItem("missing") == nil)
     }
 
+    @Test("finds a query parameter by its whole decoded name")
+    func encodedNames() throws {
+        let head = try #require(try head("GET /?a%=1&a%6=2&abc=3&%61%62=4&a+b=5&%C3%A9=6 HTTP/1.1\r\nHost: a\r\n\r\n"))
+            .head
+        #expect(["a", "a%", "ab", "a b", "é"].map(head.queryItem) == [nil, nil, "4", "5", "6"])
+    }
+
     @Test("has no decoded path if the path is malformed", arguments: ["/%", "/%4", "/%zz", "/%ff", "/%+1"])
     func malformedPath(path: String) throws {
         #expect(try #require(try head("GET \(path) HTTP/1.1\r\n\r\n")).head.decodedPath == nil)

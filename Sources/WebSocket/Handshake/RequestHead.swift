@@ -138,12 +138,23 @@ package final class RequestHead: Equatable, Sendable {
                 let item = rest.prefix { $0 != UInt8(ascii: "&") }
                 rest = rest.dropFirst(item.count + 1)
                 let key = item.prefix { $0 != UInt8(ascii: "=") }
-                guard Self.decodedQueryPart(key) == name else { continue }
+                guard Self.queryPart(key, decodesTo: name) else { continue }
                 let value = item[key.endIndex...].dropFirst()
                 return Self.decodedQueryPart(value) ?? String(decoding: value, as: UTF8.self)
             }
             return nil
         }
+    }
+
+    /// Compares without allocating memory, because a query can have thousands of names.
+    private static func queryPart(_ part: Slice<UnsafeBufferPointer<UInt8>>, decodesTo text: String) -> Bool {
+        var rest = part.makeIterator()
+        for expected in text.utf8 {
+            guard let first = rest.next(), decodedByte(first, followedBy: &rest, plusIsSpace: true) == expected else {
+                return false
+            }
+        }
+        return rest.next() == nil
     }
 
     /// Decodes a name or a value of the query. Returns `nil` if it is malformed or not UTF-8.
@@ -160,18 +171,23 @@ package final class RequestHead: Equatable, Sendable {
 func percentDecoded(_ text: some Sequence<UInt8>, plusIsSpace: Bool) -> String? {
     var decoded: [UInt8] = []
     var rest = text.makeIterator()
-    while let byte = rest.next() {
-        if byte == UInt8(ascii: "%") {
-            guard let high = rest.next().flatMap(hexadecimalDigit), let low = rest.next().flatMap(hexadecimalDigit)
-            else {
-                return nil
-            }
-            decoded.append(high << 4 | low)
-        } else {
-            decoded.append(plusIsSpace && byte == UInt8(ascii: "+") ? UInt8(ascii: " ") : byte)
-        }
+    while let first = rest.next() {
+        guard let byte = decodedByte(first, followedBy: &rest, plusIsSpace: plusIsSpace) else { return nil }
+        decoded.append(byte)
     }
     return String(validating: decoded, as: UTF8.self)
+}
+
+/// Percent-decodes one byte. If `first` is `%`, takes two digits from `rest`, and returns `nil` if they are malformed.
+private func decodedByte(
+    _ first: UInt8, followedBy rest: inout some IteratorProtocol<UInt8>, plusIsSpace: Bool
+) -> UInt8? {
+    if plusIsSpace, first == UInt8(ascii: "+") { return UInt8(ascii: " ") }
+    guard first == UInt8(ascii: "%") else { return first }
+    guard let high = rest.next().flatMap(hexadecimalDigit), let low = rest.next().flatMap(hexadecimalDigit) else {
+        return nil
+    }
+    return high << 4 | low
 }
 
 /// Returns the value of a hexadecimal digit, or `nil` for any other byte.
