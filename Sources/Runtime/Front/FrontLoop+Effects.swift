@@ -48,7 +48,8 @@ extension FrontLoop {
         }
     }
 
-    private func address(of connection: ConnectionID) -> NetworkAddress? {
+    /// The address of a session's client; nil for an internal call or a session that has ended.
+    func address(of connection: ConnectionID) -> NetworkAddress? {
         switch sessions.owner(of: connection) {
         case .client(let client), .branch(let client as ClientConnection, _): client.address
         case .httpCall(let call): call.address
