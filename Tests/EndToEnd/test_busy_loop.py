@@ -1,8 +1,10 @@
 """Many connections send costly input at once, so the node must postpone most of it."""
 
+import itertools
 import json
 import re
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
@@ -61,6 +63,33 @@ def test_a_cheap_request_overtakes_costly_input(node):
                 wire.socket.sendall(request("publish", topicName="order", message="costly") + COSTLY)
             bystander.say("publish", topicName="order", message="cheap")
         assert [event["data"] for event in subscriber.take(SENDERS + 1)].index("cheap") < SENDERS / 2
+
+
+def test_the_loop_answers_while_it_counts_subscribers(node):
+    def ask_all(wire, method, names):
+        wire.write_all(json.dumps({"method": method, "id": 1, "attributes": {"topicName": name}}) for name in names)
+
+    names = ["a/a/a/a/a/1", "a/a/a/a/a/2"]
+    # All 64 filters match both topics.
+    filters = ["/".join(levels) for levels in itertools.product(*["a+"] * 5, "+#")]
+    with ExitStack() as stack:
+        admin, *consumers = (stack.enter_context(closing(Wire(node))) for _ in range(201))
+        for number, wire in enumerate(consumers):
+            wire.say("open-consumer", id=1, consumer=f"c{number}", expiry=0)
+            wire.answer(1)
+            ask_all(wire, "consume", filters)
+        ask_all(admin, "create-topic", names)
+
+        def describe():
+            with ThreadPoolExecutor(8) as threads:
+                list(threads.map(lambda wire: ask_all(wire, "get-topic", names * 50), consumers[:8]))
+
+        with probed_loops(node, 1) as delays:
+            total = loop_cpu_seconds(node, describe)
+        # The loop checks its sockets after 50 ms of counting.
+        assert max(seconds for seconds, _ in delays) < 0.15 + total / 10
+        admin.say("get-topic", id=2, topicName=names[0])
+        assert admin.answer(2)["subscribers"] == len(consumers)
 
 
 def test_the_loop_answers_while_many_timers_are_due(node):

@@ -63,6 +63,7 @@ package final class FrontLoop {
 
     let reads: LoopReads
     let queries: LoopQueries
+    let subscriberCounter = SubscriberCounter()
     let presence = LoopPresence()
     let peerMessages: LoopPeerMessages
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
@@ -181,8 +182,6 @@ package final class FrontLoop {
     var roles: [String: [Grant]] { shard.roles }
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }
-
-    func subscriberCount(of topic: TopicName) -> Int { shard.subscriberCount(of: topic) }
 
     var subscriberCounts: [TopicName: UInt64] { shard.subscriberCounts }
 
@@ -707,6 +706,7 @@ package final class FrontLoop {
     func stop() -> [EventLoopFuture<Void>] {
         isStopping = true
         drain.stop()
+        subscriberCounter.stop()
         pinging?.cancel()
         webhooks = nil
         wakeUp?.timer.cancel()

@@ -91,6 +91,8 @@ package final class FrontPort: MailboxReader {
     }
 
     /// Runs `body` on the loop and returns its result; nil if the loop has stopped.
+    ///
+    /// No budget limits these calls, so `body` must be cheap if an ordinary client can cause it to run.
     private func ask<Answer: Sendable>(_ body: @escaping @Sendable (FrontLoop) -> Answer) async -> Answer? {
         await withCheckedContinuation { continuation in
             let isQueued = enqueue { [loop] in continuation.resume(returning: loop.value.map(body)) }
@@ -217,11 +219,17 @@ package final class FrontPort: MailboxReader {
     }
 
     /// Number of connections on this loop that are subscribed to a topic.
-    package func subscriberCount(of topic: TopicName) async -> Int { await ask { $0.subscriberCount(of: topic) } ?? 0 }
+    package func subscriberCount(of topic: TopicName) async -> Int { await subscriberCounts(of: [topic]).first ?? 0 }
 
     /// Number of subscribed connections for each of these topics; empty if the loop has stopped.
     func subscriberCounts(of topics: [TopicName]) async -> [Int] {
-        await ask { loop in topics.map { loop.subscriberCount(of: $0) } } ?? []
+        await withCheckedContinuation { continuation in
+            let isQueued = enqueue { [loop] in
+                guard let loop = loop.value else { return continuation.resume(returning: []) }
+                loop.subscriberCounter.count(topics, on: loop) { continuation.resume(returning: $0) }
+            }
+            if !isQueued { continuation.resume(returning: []) }
+        }
     }
 
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
