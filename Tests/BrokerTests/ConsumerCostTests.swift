@@ -28,6 +28,18 @@ struct ConsumerCostTests {
         #expect(bench.lines(bench.openConsumer(3, as: ann, name: "first")) == ["resumed"])
     }
 
+    @Test("does not grow with the levels or combining marks before a wildcard", arguments: ["////", "\u{301}\u{316}"])
+    func literalParents(part: String) {
+        let costs = ["\u{e6}\u{e6}", part].map { (part: String) in
+            let name = "a" + String(repeating: part, count: 60)
+            let wildcard = filter(name + "/+/b/#")
+            #expect(wildcard.literalParent == topic(name))
+            return InstructionCount.ofSecondRun { precondition(wildcard.literalParent != nil) }
+        }
+        guard let plain = costs[0], let costly = costs[1] else { return }
+        #expect(costly < 2 * plain)
+    }
+
     @Test("does not grow with the combining marks in their filters")
     func combiningMarks() {
         let costs = [String(repeating: "abcd", count: 50), String(repeating: "\u{301}\u{316}", count: 50)].map { text in

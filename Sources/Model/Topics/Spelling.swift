@@ -27,8 +27,22 @@ struct Spelling: Hashable, Sendable {
             isComposed = composed.elementsEqual(text.utf8)
             if !isComposed { text = String(decoding: Array(text.utf8) + [0] + composed, as: UTF8.self) }
         }
-        storage = text
-        bits = UInt32(truncatingIfNeeded: hasher.finalize()) << 1 | (isComposed ? 1 : 0)
+        self.init(storage: text, hash: hasher.finalize(), isComposed: isComposed)
+    }
+
+    private init(storage: String, hash: Int, isComposed: Bool) {
+        self.storage = storage
+        bits = UInt32(truncatingIfNeeded: hash) << 1 | (isComposed ? 1 : 0)
+    }
+
+    /// The composed text up to the slash at a byte offset. That part is composed too, so it needs no normalizing.
+    func composedPrefix(beforeSlashAt offset: Int) -> Spelling {
+        withComposedBytes { bytes in
+            let prefix = UnsafeBufferPointer(rebasing: bytes[..<offset])
+            var hasher = Hasher()
+            hasher.combine(bytes: UnsafeRawBufferPointer(prefix))
+            return Spelling(storage: String(decoding: prefix, as: UTF8.self), hash: hasher.finalize(), isComposed: true)
+        }
     }
 
     /// The hash of the composed text. It differs from process to process.

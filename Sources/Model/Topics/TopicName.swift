@@ -197,10 +197,13 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     }
 
     /// The levels before the first wildcard, for example `a/b` for the filter `a/b/+/c`. The value is nil if the filter
-    /// has no wildcard or starts with one.
+    /// has no wildcard or starts with one. Like ``TopicName/composed``, it is meant only for comparisons.
     package var literalParent: TopicName? {
-        guard let first = levels.firstIndex(where: \.isWildcard), first > 0 else { return nil }
-        return TopicName(checked: text.topicLevels[..<first].joined(separator: "/"))
+        let wildcard = spelling.withComposedBytes { bytes in
+            bytes.firstIndex { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }
+        }
+        guard let wildcard, wildcard > 0 else { return nil }
+        return TopicName(spelling: spelling.composedPrefix(beforeSlashAt: wildcard - 1))
     }
 
     /// Returns a simpler filter that matches at least the same names. It keeps the first `count` levels and replaces
