@@ -84,17 +84,33 @@ struct DeliveryLagTests {
         #expect(bench.closes.isEmpty)
     }
 
-    @Test("counts the search for the consumers of a deep topic as work, even if it finds none", arguments: [2, 120])
-    func deepTopic(levels: Int) {
-        let prefix = String(repeating: "a/", count: levels - 1)
-        for last in 0..<2 { bench.create("\(prefix)\(last)") }
-        let client = openConsumer(1)
-        bench.send(
-            .consumer(.subscribe([.init(.init(filter(prefix + "+/x")), guarantee: .unacknowledged)])), from: client)
-        bench.replicateAll()
-        for number in 0..<20 { bench.publish("\(prefix)\(number % 2)", "1") }
+    /// 512 filters that miss the topics `a/a/a/a/a/<number>` only at the last level.
+    private var nearMisses: [String] {
+        (0..<32).flatMap { (shape: Int) -> [String] in
+            let prefix: String = (0..<5).map { shape >> $0 & 1 == 1 ? "+/" : "a/" }.joined()
+            return (0..<16).map { "\(prefix)+/\($0)" }
+        }
+    }
+
+    @Test("counts the search for a message's consumers as work, even if it finds none", arguments: [1, 2])
+    func searchForConsumers(topics: Int) {
+        for number in 0..<topics { bench.create("a/a/a/a/a/\(number)") }
+        #expect(bench.consume(nearMisses, from: openConsumer(1)))
+        deliverBacklog()
+        for number in 0..<20 { bench.publish("a/a/a/a/a/\(number % topics)", "1") }
         step()
-        #expect(bench.shard.isBehind == (levels == 120))
+        // Consecutive messages of one topic need only one search.
+        #expect(bench.shard.isBehind == (topics == 2))
+    }
+
+    @Test("inspects a limited number of records in one step, even if they have no receivers")
+    func recordsWithoutReceivers() {
+        bench.create("unread")
+        _ = openConsumer(1)
+        for _ in 0..<2_000 { bench.publish("unread", "1") }
+        bench.run { $0.deliverStep(takingAtMost: .max, at: bench.now, into: &$1) }
+        #expect(bench.shard.isBehind)
+        #expect(deliverBacklog() == 1)
     }
 
     @Test("serves the many connections of one user from the log", arguments: ["eve", ""])

@@ -208,7 +208,7 @@ final class ConsumerHandler {
         // A new topic may already have messages, because they can arrive before the topic's definition.
         let hasBacklog = isNew && !context.topics[topic].delivered.isEmpty
         if hasBacklog, name == .consumers { directory?.load(context.topics, &turn) }
-        for consumer in consumers.reading(name) {
+        for consumer in turn.countingSteps(of: { consumers.reading(name, steps: &$0) }) {
             for match in consumer.subscriptions.matching(name) {
                 turn.countUpdates(1)
                 consumerLifecycle.holdInterest(in: match.id.filter, for: consumer, &turn)
@@ -231,7 +231,7 @@ final class ConsumerHandler {
     func removeConsumers(ofDeleted name: TopicName, _ turn: inout Turn) {
         if name == .consumers { directory?.tableDeleted() }
         let generation: UInt32 = context.topics[name]?.definition.generation ?? .max
-        for consumer in consumers.reading(name) {
+        for consumer in turn.countingSteps(of: { consumers.reading(name, steps: &$0) }) {
             turn.countUpdates(1)
             consumer.window.requeueSetAside(of: name)
             consumers.groups[consumer.key]?.stopWaiting(name)

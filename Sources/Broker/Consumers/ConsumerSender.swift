@@ -296,10 +296,7 @@ final class ConsumerSender {
         {
             return 0
         }
-        let receivers = consumers.receivers(ofMessageIn: name)
-        // Matching a deep name against the filters can be slow, even if none of them matches.
-        let levels = name.text.utf8.count { $0 == UInt8(ascii: "/") } + 1
-        turn.countUpdates(max(0, levels - ConsumerLimits.shallowLevels))
+        let receivers = turn.countingSteps { consumers.receivers(ofMessageIn: name, steps: &$0) }
         let postponed =
             item.sequence < lag.overloadEnd ? postponedConsumers(among: receivers, item, topic, lag) : []
         // The node accepts deletions in any shortage, so windows must not collect the deleted rows.

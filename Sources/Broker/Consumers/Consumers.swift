@@ -16,7 +16,7 @@ package final class Consumers {
     package private(set) var filterCount = 0
     /// How many of the filters in ``filterCount`` have a wildcard.
     package private(set) var wildcardCount = 0
-    /// The last result of ``receivers(ofMessageIn:)``; nil after the consumers or their filters have changed.
+    /// The last result of ``receivers(ofMessageIn:steps:)``; nil after the consumers or their filters have changed.
     private var lastReceivers: (topic: TopicName, consumers: [Consumer])?
     /// Grows whenever the consumers or their filters change.
     private(set) var version: UInt64 = 0
@@ -111,10 +111,10 @@ package final class Consumers {
         (topics[name]?.followerCount ?? 0) + reading(name).count
     }
 
-    /// Like ``reading(_:)``, but caches the last result, because consecutive messages often have the same topic.
-    package func receivers(ofMessageIn topic: TopicName) -> [Consumer] {
+    /// Like ``reading(_:steps:)``, but caches the last result, because consecutive messages often have the same topic.
+    package func receivers(ofMessageIn topic: TopicName, steps: inout Int) -> [Consumer] {
         if let lastReceivers, lastReceivers.topic == topic { return lastReceivers.consumers }
-        let found = reading(topic)
+        let found = reading(topic, steps: &steps)
         lastReceivers = (topic, found)
         return found
     }
@@ -124,8 +124,14 @@ package final class Consumers {
     /// This method also tells each consumer which of its filters match the topic, so that the consumer does not have to
     /// search its filters again.
     func reading(_ topic: TopicName) -> [Consumer] {
+        var steps = 0
+        return reading(topic, steps: &steps)
+    }
+
+    /// Like ``reading(_:)``, and adds the work of the search to `steps`.
+    func reading(_ topic: TopicName, steps: inout Int) -> [Consumer] {
         guard hasFilters else { return [] }
-        let matches = ofFilters.matches(topic)
+        let matches = ofFilters.matches(topic, steps: &steps)
         if matches.count == 1 {
             let found = matches[0].value.compactMap { all[$0] }
             for consumer in found { consumer.subscriptions.noteMatches(CollectionOfOne(matches[0].filter), of: topic) }
@@ -134,6 +140,7 @@ package final class Consumers {
         var (found, filters): ([Consumer], [ConsumerID: [TopicFilter]]) = ([], [:])
         for (filter, ids) in matches {
             for id in ids {
+                steps += 1
                 if filters[id] == nil, let consumer = all[id] { found.append(consumer) }
                 filters[id, default: []].append(filter)
             }

@@ -112,7 +112,8 @@ package struct LoopView {
         var found = topics[topic].followers(upTo: Self.subscriberLimit).filter { !sessions[$0].isClosed }
         found += consumers.reading(name).prefix(Self.subscriberLimit).compactMap { $0.session(in: sessions) }
             .filter { !found.contains($0) }
-        for (_, connections) in subscriptions.wildcards(matching: name).prefix(Self.subscriberLimit) {
+        var steps = 0
+        for (_, connections) in subscriptions.wildcards(matching: name, steps: &steps).prefix(Self.subscriberLimit) {
             for connection in connections.prefix(Self.subscriberLimit) {
                 guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] == nil,
                     !found.contains(sessionIndex)

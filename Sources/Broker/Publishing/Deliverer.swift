@@ -86,18 +86,21 @@ final class Deliverer: RecordDeliverer {
     /// reached ``DeliveryBacklog/receiversPerUrgentTurn``.
     func deliverUrgently(_ turn: inout Turn) {
         backlog.append(restOfMailbox: context.ledger.drainMailbox())
-        deliverBacklog(upTo: backlog.receiversPerUrgentTurn, through: fence.limit, &turn)
+        deliverBacklog(receivers: backlog.receiversPerUrgentTurn, records: .max, through: fence.limit, &turn)
     }
 
-    /// Delivers records from the backlog. Stops when `turn.servedReceivers` reaches `receiverLimit`.
-    /// Delivers no record after the local sequence number `last`.
-    private func deliverBacklog(upTo receiverLimit: Int, through last: UInt64, _ turn: inout Turn) {
+    /// Delivers records from the backlog. Stops when `turn.servedReceivers` reaches `receiverLimit`, or after
+    /// inspecting `recordLimit` records. Delivers no record after the local sequence number `last`.
+    private func deliverBacklog(
+        receivers receiverLimit: Int, records recordLimit: Int, through last: UInt64, _ turn: inout Turn
+    ) {
         let batch = backlog.records
         var touched: [TopicIndex] = []
         var next = backlog.start
         if !hasReceivers { next = context.topics.skipUnreadMessages(in: batch, from: next, through: last) }
         let costlyChecks = context.settings.lag.costlyChecks
-        while next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last {
+        for _ in 0..<recordLimit {
+            guard next < batch.count, turn.servedReceivers < receiverLimit, batch[next].sequence <= last else { break }
             var item = batch[next]
             next += 1
             guard item.sequence > context.topics.deliveredThrough else { continue }
@@ -258,7 +261,9 @@ final class Deliverer: RecordDeliverer {
 
     /// Delivers records from the backlog, up to the work limit of one step.
     func deliverStep(_ turn: inout Turn) {
-        if hasBacklog { deliverBacklog(upTo: backlog.receiversPerStep, through: limit, &turn) }
+        if hasBacklog {
+            deliverBacklog(receivers: backlog.receiversPerStep, records: backlog.recordsPerStep, through: limit, &turn)
+        }
     }
 
     func holdRecords(after sequence: UInt64?) { inputLimit = sequence ?? .max }

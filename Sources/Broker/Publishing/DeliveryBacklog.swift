@@ -14,6 +14,8 @@ package struct DeliveryBacklog {
     /// Large messages take more work to deliver, so each full 4 KiB of a message counts as an extra receiver. For
     /// example, sending 8 KiB to one receiver counts as 3 towards `receiversPerStep`.
     private static let bytesPerReceiver = 4_096
+    /// How many steps of a search for filters take about as long as serving one receiver.
+    static let searchStepsPerReceiver = 16
 
     /// Returns how much one receiver of a message counts towards `receiversPerStep`.
     static func cost(of record: Record) -> Int { 1 + record.payloadCount / bytesPerReceiver }
@@ -21,6 +23,10 @@ package struct DeliveryBacklog {
     /// How many receivers one delivery step serves. A step never stops in the middle of a record, so it can exceed this
     /// number.
     let receiversPerStep: Int
+
+    /// How many records one delivery step inspects, even if they have no receivers. This bounds any work on a record
+    /// that does not count towards ``receiversPerStep``.
+    var recordsPerStep: Int { max(receiversPerStep, 1_024) }
 
     /// Replaces ``receiversPerStep`` when delivery is urgent. Delivery is urgent if a request needs an undelivered
     /// record and cannot be postponed. Urgent delivery needs a limit too, because the output for all receivers stays in

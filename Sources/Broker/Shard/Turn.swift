@@ -40,6 +40,15 @@ package struct Turn {
     /// `servedReceivers`. A `count` of 10 means that the work takes about as long as 10 deliveries.
     mutating func countUpdates(_ count: Int) { servedReceivers += count }
 
+    /// Runs a search for the filters that match a topic, and counts its steps towards `servedReceivers`. See
+    /// `FilterTree.matches(_:steps:)`.
+    mutating func countingSteps<Found>(of search: (_ steps: inout Int) -> Found) -> Found {
+        var steps = 0
+        let found = search(&steps)
+        countUpdates(steps / DeliveryBacklog.searchStepsPerReceiver)
+        return found
+    }
+
     // MARK: Effects
 
     mutating func emit(_ effect: consuming ShardEffect) { effects.append(effect) }

@@ -101,9 +101,9 @@ package struct Subscriptions {
     }
 
     /// The wildcards that match a topic, with the connections that have subscribed to them. Some of these may have
-    /// closed (``ClosedWildcards``).
-    func wildcards(matching topic: TopicName) -> [(filter: TopicFilter, value: ConnectionList)] {
-        wildcards.matches(topic)
+    /// closed (``ClosedWildcards``). Adds the work of the search to `steps`.
+    func wildcards(matching topic: TopicName, steps: inout Int) -> [(filter: TopicFilter, value: ConnectionList)] {
+        wildcards.matches(topic, steps: &steps)
     }
 
     // MARK: Subscriptions that are not live yet

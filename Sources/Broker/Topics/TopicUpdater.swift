@@ -135,7 +135,8 @@ final class TopicUpdater {
         // much slower.
         var connections: [ConnectionID] = []
         var filters: [ConnectionID: [TopicFilter]] = [:]
-        for (filter, subscribers) in context.subscriptions.wildcards(matching: name) {
+        let matches = turn.countingSteps { context.subscriptions.wildcards(matching: name, steps: &$0) }
+        for (filter, subscribers) in matches {
             for connection in subscribers {
                 turn.countUpdates(1)
                 if filters[connection] == nil { connections.append(connection) }

@@ -11,6 +11,8 @@
 package struct FilterTree<Value> {
     /// How many filters a tree node holds before it splits.
     static var bucketSize: Int { 16 }
+    /// How many levels a search compares in one step. See ``matches(_:steps:)``.
+    static var levelsPerStep: Int { 32 }
 
     private var exact: [TopicName: Value] = [:]
     private var root = Node()
@@ -57,8 +59,19 @@ package struct FilterTree<Value> {
     /// The filters that match a topic name, sorted, with their values. If the order does not matter, use
     /// ``forEachMatch(for:_:)``, which is faster.
     package func matches(_ name: TopicName) -> [(filter: TopicFilter, value: Value)] {
+        var steps = 0
+        return matches(name, steps: &steps)
+    }
+
+    /// Like ``matches(_:)``, and adds the work of the search to `steps`. A search can be slow even if it finds nothing.
+    ///
+    /// A step is the hashing of one level of the name, or a comparison of up to ``levelsPerStep`` levels.
+    package func matches(_ name: TopicName, steps: inout Int) -> [(filter: TopicFilter, value: Value)] {
         var found: [(filter: TopicFilter, value: Value)] = []
-        forEachMatch(for: name) { filter, value in found.append((filter, value)) }
+        _ = search(for: name, steps: &steps) { filter, value in
+            found.append((filter, value))
+            return false
+        }
         if found.count > 1 { found.sort { $0.filter < $1.filter } }
         return found
     }
@@ -74,9 +87,16 @@ package struct FilterTree<Value> {
 
     /// Visits the filters that match a topic name, until `isWanted` returns true.
     package func hasMatch(for name: TopicName, where isWanted: (TopicFilter, Value) -> Bool) -> Bool {
+        var steps = 0
+        return search(for: name, steps: &steps, until: isWanted)
+    }
+
+    private func search(for name: TopicName, steps: inout Int, until isWanted: (TopicFilter, Value) -> Bool) -> Bool {
         if let value = exact[name], isWanted(TopicFilter(name), value) { return true }
         guard wildcardCount > 0 else { return false }
-        return root.hasMatch(name.hashedLevels, isSystem: name.isSystem, at: 0, where: isWanted)
+        let levels = name.hashedLevels
+        steps += levels.count
+        return root.hasMatch(levels, isSystem: name.isSystem, at: 0, steps: &steps, where: isWanted)
     }
 
     /// A tree node. It groups the filters that start with the same levels.
@@ -193,21 +213,25 @@ package struct FilterTree<Value> {
         }
 
         func hasMatch(
-            _ levels: [TopicLevel], isSystem: Bool, at start: Int, where isWanted: (TopicFilter, Value) -> Bool
+            _ levels: [TopicLevel], isSystem: Bool, at start: Int, steps: inout Int,
+            where isWanted: (TopicFilter, Value) -> Bool
         ) -> Bool {
+            steps += 1 + sharedLevels.count / FilterTree.levelsPerStep
             var depth = start
             for level in sharedLevels {
                 guard depth < levels.count, level == .one || level == levels[depth] else { return false }
                 depth += 1
             }
+            steps += filters.count * (1 + levels.count / FilterTree.levelsPerStep)
             for (filter, value) in filters where filter.covers(levels, isSystem: isSystem) {
                 if isWanted(filter, value) { return true }
             }
             guard !children.isEmpty, depth < levels.count else { return false }
-            if children[levels[depth]]?.hasMatch(levels, isSystem: isSystem, at: depth + 1, where: isWanted) == true {
-                return true
+            func hasMatch(below level: TopicLevel) -> Bool {
+                children[level]?.hasMatch(levels, isSystem: isSystem, at: depth + 1, steps: &steps, where: isWanted)
+                    == true
             }
-            return children[.one]?.hasMatch(levels, isSystem: isSystem, at: depth + 1, where: isWanted) == true
+            return hasMatch(below: levels[depth]) || hasMatch(below: .one)
         }
     }
 }

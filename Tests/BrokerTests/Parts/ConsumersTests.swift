@@ -20,7 +20,8 @@ struct ConsumersPartTests {
     }
 
     private func receivers(_ name: String) -> [ConsumerID] {
-        consumers.receivers(ofMessageIn: topic(name)).map(\.id).sorted()
+        var steps = 0
+        return consumers.receivers(ofMessageIn: topic(name), steps: &steps).map(\.id).sorted()
     }
 
     @Test("are found by their id and their connection until they are removed")
