@@ -9,11 +9,13 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
+import centrifugo
 import mqtt
 from cluster import Cluster, eventually
 from crowd import address, connection, parsed, raise_own_limit, upgrade
 from live import LIMIT, live
 from loop_probes import loop_cpu_seconds, probed_loops
+from tokens import auth_flags, token
 from wire import Wire, masked
 
 SENDERS = 100
@@ -90,6 +92,37 @@ def test_the_loop_answers_while_it_counts_subscribers(node):
         assert max(seconds for seconds, _ in delays) < 0.15 + total / 10
         admin.say("get-topic", id=2, topicName=names[0])
         assert admin.answer(2)["subscribers"] == len(consumers)
+
+
+def test_the_loop_answers_while_one_event_completes_many_centrifugo_connects(tmp_path):
+    # Only the last condition matches, and the others are slow.
+    tags = {"op": "or", "nodes": [{"key": "a", "cmp": "ct", "val": "1112"}] * 62 + [{"key": "a", "cmp": "ex"}]}
+    channels = {"news": {"recover": True, "tf": tags}, "gate": {"recover": True, "offset": 999}}
+    command = json.dumps({"id": 1, "connect": {"token": token("eve", ["user"]), "subs": channels}})
+    flags = auth_flags(tmp_path, "loops: 1\n")
+    with Cluster(1, *flags, token=token("root", ["admin"])) as cluster, ExitStack() as stack:
+        node = cluster[0]
+        admin = stack.enter_context(live(node, node.token))
+        for name, count in (("news", 300), ("gate", 1)):
+            admin.create(name)
+            for _ in range(count):
+                admin.ask("publish", topicName=name, message=1, headers={"a": "1" * 1_024})
+        first, *others = clients = [centrifugo.Raw(node, compression=None) for _ in range(32)]
+        for client in clients:
+            stack.callback(client.socket.close)
+
+        def connect():
+            for client in clients:
+                client.socket.send(command)
+            assert "connect" in first.frame()
+            # The other clients are still waiting for this channel.
+            admin.ask("set-topic-permission", topicName="gate", permission=127 << 7)
+            for client in others:
+                assert len(client.frame()["connect"]["subs"]["news"]["publications"]) == 300
+
+        with probed_loops(node, 1) as delays:
+            total = loop_cpu_seconds(node, connect)
+        assert max(seconds for seconds, _ in delays) < 0.15 + total / 4
 
 
 def test_the_loop_answers_while_many_timers_are_due(node):

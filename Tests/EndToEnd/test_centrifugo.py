@@ -488,16 +488,17 @@ def test_a_node_that_was_declared_dead_gets_the_revocations_that_it_missed(tmp_p
         assert (mallory.frame(), trudy.frame()) == ({"close": 3503}, {"close": 3005})
 
 
-def test_an_event_stream_recovers_follows_and_ends(nodes, name):
+@pytest.mark.parametrize("missed", [1, "x" * 5_000], ids=["small", "large"])
+def test_an_event_stream_recovers_follows_and_ends(nodes, name, missed):
     def events(**request):
         url = f"http://{nodes[1].front}/connection/uni_sse?cf_connect={urllib.parse.quote(json.dumps(request))}"
         with urllib.request.urlopen(url, timeout=LIMIT) as lines:
             yield from (json.loads(line[6:]) for line in lines if line.startswith(b"data: "))
 
-    publish(nodes[1], name, 1)
+    publish(nodes[1], name, missed)
     stream = events(token=signed(name), subs={name: {"recover": True}, "closed:a": {}})
     results = next(stream)["connect"]["subs"]
-    assert results.keys() == {name, f"closed:#{name}"} and data_of(results[name]) == [1]
+    assert results.keys() == {name, f"closed:#{name}"} and data_of(results[name]) == [missed]
     for number in (2, 3):
         publish(nodes[0], name, number)
         assert next(stream) == {"channel": name, "pub": {"data": number, "offset": number}}

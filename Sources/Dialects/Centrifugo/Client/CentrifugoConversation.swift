@@ -279,8 +279,15 @@ package final class CentrifugoConversation: Dialect {
 
     /// Replies to the `connect` command. If the command started subscriptions, does nothing until all of them are
     /// ready.
+    ///
+    /// One event, such as a change to a topic, can make thousands of connections ready. So a large reply is left to
+    /// the timer: the event loop pauses between timers.
     private func answerConnectIfReady() {
         guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
+        if subscriptions.hasLargeResults { outbox.wake(after: .zero) } else { answerConnect(id: id) }
+    }
+
+    private func answerConnect(id: UInt64) {
         // Check for expired subscriptions here, because the timer that normally ends them has not started yet.
         for topic in subscriptions.topics { endIfExpired(topic) }
         guard !outbox.isClosed else { return }
@@ -416,8 +423,12 @@ package final class CentrifugoConversation: Dialect {
     package func publishWasPostponed() { wasInputDelayed = true }
 
     /// Handles the timer: ends expired subscriptions, then either sends a ping or checks that the client has answered
-    /// the last ping.
+    /// the last ping. While the client is connecting, the timer only sends a postponed reply to `connect`.
     package func stepsWhenDue() -> [DialectStep] {
+        if case .connecting(let id) = stage {
+            if subscriptions.connectingCount == 0, !outbox.isClosed { answerConnect(id: id) }
+            return outbox.drainSteps()
+        }
         let settings = identity.settings
         for topic in subscriptions.topics {
             endIfExpired(topic)

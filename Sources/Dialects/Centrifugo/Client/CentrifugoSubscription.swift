@@ -56,7 +56,7 @@ struct CentrifugoSubscription {
         let filter: HeaderCondition?
         /// The position to report in the reply to `subscribe`.
         var position: Bookmark?
-        /// The messages after `position` that the client missed; nil if recovery was skipped or failed.
+        /// The missed messages after `position` that pass `filter`; nil if recovery was skipped or failed.
         var recovered: [Sequenced]?
         var heldPushes: [[UInt8]] = []
 
@@ -184,7 +184,11 @@ struct CentrifugoSubscription {
         // with the offset 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
-        setup.recovered = page.messages
+        // Filtering can be slow. Do it now, because the event loop pauses between pages.
+        setup.recovered = page.messages.filter { item in
+            guard let filter = setup.filter, let message = item.record.message else { return true }
+            return filter.matches(message)
+        }
         setup.subscribe.since = .start(.cursor(page.cursor))
         return true
     }
@@ -215,7 +219,7 @@ struct CentrifugoSubscription {
         fields.append(.field("was_recovering", 12, .flag(setup.request.since != nil)))
         if let recovered = setup.recovered {
             fields.append(.field("recovered", 8, .flag(true)))
-            fields.append(.field("publications", 7, CentrifugoPublication.list(recovered, matching: setup.filter)))
+            fields.append(.field("publications", 7, CentrifugoPublication.list(recovered)))
         }
         return .message(fields + [CentrifugoField].expiry(grant?.expiry, at: now, first: 1))
     }

@@ -13,6 +13,9 @@ struct CentrifugoSubscriptions {
     /// remaining channels get their missed messages after the reply.
     private static let connectByteLimit = 1 << 20
 
+    /// Whether the reply to `connect` has more than 4 KiB of missed messages, which makes it slow to encode.
+    var hasLargeResults: Bool { connectBytes > 4_096 }
+
     /// Why the server ends a subscription. The raw value is the code that the client gets in the `unsubscribe` push.
     /// Clients subscribe again if the code is 2500 or higher.
     enum End: UInt64 {

@@ -25,12 +25,10 @@ enum CentrifugoPublication {
     }
 
     /// Encodes messages as the `publications` list of a history or recovery reply.
-    static func list(_ items: [Sequenced], matching filter: HeaderCondition? = nil) -> CentrifugoField.Value {
+    static func list(_ items: [Sequenced]) -> CentrifugoField.Value {
         .list(
             items.compactMap { item in
-                guard let message = item.record.message, message.header(skipHeader) == nil,
-                    filter?.matches(message) ?? true
-                else { return nil }
+                guard let message = item.record.message, message.header(skipHeader) == nil else { return nil }
                 return fields(of: message, offset: item.number)
             })
     }
