@@ -15,6 +15,7 @@ import pytest
 from certificates import Authority, needs_openssl
 from cluster import BINARY, LIMIT, Cluster, eventually, free_port
 from live import connect
+from tokens import auth_flags, token
 
 pytestmark = needs_openssl
 
@@ -22,14 +23,14 @@ pytestmark = needs_openssl
 class Secure:
     """A node with TLS, and the authority that its clients trust."""
 
-    def __init__(self, folder, *flags):
+    def __init__(self, folder, *flags, **options):
         self.authority = Authority(folder, "authority")
         self.certificate, self.key = folder / "node.pem", folder / "node.key"
         self.use(self.authority.issue("first", "first"))
         self.address = f"127.0.0.1:{free_port()}"
         self.cluster = Cluster(
             1, "--tls-listen", self.address, "--tls-certificate-file", str(self.certificate),
-            "--tls-key-file", str(self.key), *flags,
+            "--tls-key-file", str(self.key), *flags, **options,
         )  # fmt: skip
         self.node = self.cluster[0]
 
@@ -69,7 +70,7 @@ def ask(socket, ident, method, **attributes):
     while True:
         frame = json.loads(socket.recv(LIMIT))
         if frame.get("id") == ident:
-            assert frame["ok"], frame
+            assert frame["ok"], json.dumps(frame)
             return frame["data"]
 
 
@@ -144,6 +145,37 @@ def test_responses_have_security_headers(secure):
     with urllib.request.urlopen(f"http://{secure.node.front}/metrics", timeout=LIMIT) as answer:
         assert answer.headers["Strict-Transport-Security"] is None
         assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
+
+
+@pytest.mark.parametrize("forwarded", [None, "https", "http, HTTPS"])
+def test_a_page_without_tls_cannot_use_the_cookie_over_tls(tmp_path, forwarded):
+    secure = Secure(tmp_path, *auth_flags(tmp_path), token=token("root", ["admin"]))
+    host, suffix, context = secure.address, "s", secure.authority.context()
+    if forwarded:
+        host, suffix, context = secure.node.front, "", None
+
+    def headers(scheme):
+        fields = {"Origin": f"{scheme}://roost.example", "Cookie": f"token={token('ann', ['user'])}"}
+        return fields | ({"X-Forwarded-Proto": forwarded} if forwarded else {})
+
+    def list_over_http(scheme):
+        fields = headers(scheme) | {"Host": "roost.example"}
+        request = urllib.request.Request(f"http{suffix}://{host}/api/v1/topics", headers=fields)
+        urllib.request.urlopen(request, timeout=LIMIT, context=context).close()
+
+    def list_over_websocket(scheme):
+        wire = socket.create_connection(tuple(host.split(":")), LIMIT)
+        options = {"sock": wire, "ssl": context, "server_hostname": "127.0.0.1", "additional_headers": headers(scheme)}
+        with connect(f"ws{suffix}://roost.example/live", **options) as client:
+            ask(client, "1", "list-topic")
+
+    with secure.cluster:
+        list_over_http("https")
+        list_over_websocket("https")
+        with pytest.raises(urllib.error.HTTPError, match="403"):
+            list_over_http("http")
+        with pytest.raises(AssertionError, match="AUTH_REQUIRED"):
+            list_over_websocket("http")
 
 
 def test_the_command_line_trusts_the_given_certificate_authority(secure):

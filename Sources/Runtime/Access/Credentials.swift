@@ -11,6 +11,8 @@ package struct Credentials: Sendable, Equatable {
     package var origin: String?
     /// The `Host` header.
     package var host: String?
+    /// Whether the client uses TLS, to the node or to a proxy.
+    package var isSecure = false
 
     package init(token: String? = nil, cookie: String? = nil, origin: String? = nil, host: String? = nil) {
         self.token = token
@@ -27,6 +29,22 @@ package struct Credentials: Sendable, Equatable {
     static func pageOrigin(_ origin: String?, fetchSite: @autoclosure () -> String?) -> String? {
         if let origin { return origin }
         return fetchSite() == "cross-site" ? "null" : nil
+    }
+
+    /// Whether a proxy says in the `X-Forwarded-Proto` headers that the client uses TLS. The proxy need not be trusted,
+    /// because a forged header only makes the checks stricter.
+    static func isSecure(forwardedProtocols: [String]) -> Bool {
+        // A chain of proxies can send a list. It is short, so the rest of a long header is ignored.
+        forwardedProtocols.prefix(8).contains { header in
+            let text = String(decoding: header.utf8.prefix(64), as: UTF8.self).lowercased()
+            return text.split(whereSeparator: { $0 == "," || $0 == " " }).contains { $0 == "https" || $0 == "wss" }
+        }
+    }
+
+    /// Whether a page that was loaded without TLS sends the cookie over TLS. Anybody on the visitor's network can forge
+    /// such a page, so it is not the node's own page, even if its host is the same.
+    fileprivate var isCookieFromInsecurePage: Bool {
+        isSecure && cookie != nil && origin?.utf8.starts(with: "http:".utf8) == true
     }
 }
 
@@ -86,11 +104,16 @@ package final class Authentication: Sendable {
     /// Anonymous requests also need a known `Host` header. See ``HostNames``.
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {
         if let token = credentials.token, !ignoresTokens { return verifier.verify(token, at: wall) }
-        let isAllowed = allows(origin: credentials.origin, host: credentials.host)
+        let isInsecurePage = !ignoresTokens && credentials.isCookieFromInsecurePage
+        let ownHost = isInsecurePage ? nil : credentials.host
+        let isAllowed = allows(origin: credentials.origin, host: ownHost)
         if !ignoresTokens, let cookie = credentials.cookie, let origin = credentials.origin,
-            trusts(origin, host: credentials.host)
+            trusts(origin, host: ownHost)
         {
             return verifier.verify(cookie, at: wall)
+        }
+        if isInsecurePage, !isAllowed {
+            return .failure(.originForbidden("a page without TLS cannot use the cookie here: load it over https"))
         }
         if let origin = credentials.origin, !isAllowed, credentials.cookie != nil || anonymous != nil {
             return .failure(

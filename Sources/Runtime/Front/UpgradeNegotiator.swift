@@ -168,6 +168,8 @@ struct UpgradeNegotiator {
     private func principal(_ head: RequestHead) -> Result<Principal, Refusal> {
         var credentials = Credentials(head, cookieName: loop.settings.cookieName)
         credentials.origin = head.pageOrigin
+        credentials.isSecure =
+            isSecure || Credentials.isSecure(forwardedProtocols: head.fields.all("X-Forwarded-Proto"))
         return loop.authentication.principal(for: credentials, at: loop.settings.clock().wall)
     }
 

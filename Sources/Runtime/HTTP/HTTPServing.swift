@@ -80,6 +80,8 @@ struct HTTPServing: Sendable {
             // RFC 9110 §9.3.2: HEAD is GET without the body.
             var head = request.head
             if head.method == .head { head.method = .get }
+            // The check of the login cookie needs the scheme. See `RESTEndpoint.credentials(of:)`.
+            head.scheme = (context.channel as? HTTPStream)?.isSecure == true ? "https" : "http"
             let body = GuardedBody(body: request.body, memory: memory, channel: context.channel)
             let asked = Request(head: head, body: RequestBody(asyncSequence: body))
             let response = try await responder.respond(to: asked, context: context)

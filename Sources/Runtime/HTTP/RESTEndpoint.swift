@@ -407,10 +407,13 @@ struct RESTEndpoint: Sendable {
     func credentials(of request: Request) -> Credentials {
         let headers = request.headers
         let fetchSite: String? = headers.first { $0.name.canonicalName == "sec-fetch-site" }?.value
-        return Credentials(
+        let protocols: [String] = headers.compactMap { $0.name.canonicalName == "x-forwarded-proto" ? $0.value : nil }
+        var credentials = Credentials(
             token: bearerToken(headers[.authorization]) ?? request.query("token"),
             cookie: cookieValue(named: settings.cookieName, in: headers[values: .cookie]),
             origin: Credentials.pageOrigin(headers[.origin], fetchSite: fetchSite), host: request.head.authority)
+        credentials.isSecure = request.head.scheme == "https" || Credentials.isSecure(forwardedProtocols: protocols)
+        return credentials
     }
 
     /// Reads a request's body. The `Principal` parameter is not used. It only forces callers to authenticate first, so
