@@ -94,12 +94,14 @@ def test_the_loop_answers_while_it_counts_subscribers(node):
         assert admin.answer(2)["subscribers"] == len(consumers)
 
 
-def test_the_loop_answers_while_one_event_completes_many_centrifugo_connects(tmp_path):
-    # Only the last condition matches, and the others are slow.
-    tags = {"op": "or", "nodes": [{"key": "a", "cmp": "ct", "val": "1112"}] * 62 + [{"key": "a", "cmp": "ex"}]}
-    channels = {"news": {"recover": True, "tf": tags}, "gate": {"recover": True, "offset": 999}}
-    command = json.dumps({"id": 1, "connect": {"token": token("eve", ["user"]), "subs": channels}})
-    flags = auth_flags(tmp_path, "loops: 1\n")
+# A Centrifugo tag filter. Only the last condition matches, and the others are slow.
+SLOW_TAGS = {"op": "or", "nodes": [{"key": "a", "cmp": "ct", "val": "1112"}] * 62 + [{"key": "a", "cmp": "ex"}]}
+
+
+@contextmanager
+def tagged_channels(folder, client_count):
+    """Yields a node, an admin's connection and Centrifugo clients. `news` has 300 messages, and `gate` has one."""
+    flags = auth_flags(folder, "loops: 1\n")
     with Cluster(1, *flags, token=token("root", ["admin"])) as cluster, ExitStack() as stack:
         node = cluster[0]
         admin = stack.enter_context(live(node, node.token))
@@ -107,9 +109,36 @@ def test_the_loop_answers_while_one_event_completes_many_centrifugo_connects(tmp
             admin.create(name)
             for _ in range(count):
                 admin.ask("publish", topicName=name, message=1, headers={"a": "1" * 1_024})
-        first, *others = clients = [centrifugo.Raw(node, compression=None) for _ in range(32)]
+        clients = [centrifugo.Raw(node, compression=None) for _ in range(client_count)]
         for client in clients:
             stack.callback(client.socket.close)
+        yield node, admin, clients
+
+
+def test_slow_recoveries_of_one_user_do_not_hold_up_the_reads_of_another(tmp_path):
+    command = json.dumps({"id": 2, "subscribe": {"channel": "news", "recover": True, "tf": SLOW_TAGS}})
+    # The pages of 100 clients exceed the 16 MiB at which new reads pause.
+    with tagged_channels(tmp_path, 100) as (node, admin, clients):
+        for client in clients:
+            client.ask("connect", token=token("eve", ["user"]))
+        for client in clients:
+            client.socket.send(command)
+
+        def recover(some):
+            for client in some:
+                assert len(client.frame()["subscribe"]["publications"]) == 300
+
+        recover(clients[:5])
+        waited = loop_cpu_seconds(node, lambda: admin.ask("history", topicName="gate"))
+        rest = loop_cpu_seconds(node, lambda: recover(clients[5:]))
+        assert waited < 0.15 + rest / 4
+
+
+def test_the_loop_answers_while_one_event_completes_many_centrifugo_connects(tmp_path):
+    channels = {"news": {"recover": True, "tf": SLOW_TAGS}, "gate": {"recover": True, "offset": 999}}
+    command = json.dumps({"id": 1, "connect": {"token": token("eve", ["user"]), "subs": channels}})
+    with tagged_channels(tmp_path, 32) as (node, admin, clients):
+        first, *others = clients
 
         def connect():
             for client in clients:

@@ -19,7 +19,7 @@ package struct ArrivalList<Element: Hashable>: Sequence {
     package var isEmpty: Bool { count == 0 }
 
     /// The element that was added first.
-    var first: Element? { start < cells.count ? cells[start] : nil }
+    package var first: Element? { start < cells.count ? cells[start] : nil }
 
     func contains(_ element: Element) -> Bool { position(of: element) != nil }
 
@@ -47,6 +47,11 @@ package struct ArrivalList<Element: Hashable>: Sequence {
         while start < cells.count, cells[start] == nil { start += 1 }
         if cells.count > 2 * count { compact() }
         return true
+    }
+
+    /// Moves an element to the end, if it is in the list.
+    package mutating func moveToEnd(_ element: Element) {
+        if remove(element) { append(element) }
     }
 
     package func makeIterator() -> some IteratorProtocol<Element> {

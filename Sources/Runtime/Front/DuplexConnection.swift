@@ -126,7 +126,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     override var hasPostponedWork: Bool { input.hasWork(on: status) || (isDialectWaitingForRoom && transport != nil) }
 
-    var inputOwner: InputOwner { loop.inputOwner(of: connection, at: address) }
+    var inputOwner: InputOwner { .client(loop.quotaOwner(of: connection, at: address)) }
 
     private func scheduleTurn() {
         if let waitingBytes = input.requestTurn(on: status) { loop.input.enqueue(self, waitingBytes: waitingBytes) }

@@ -79,7 +79,7 @@ final class PostponedRequests: ScheduledInput {
         loop.input.enqueue(self, waitingBytes: 0)
     }
 
-    var inputOwner: InputOwner { loop.inputOwner(of: connection, at: loop.address(of: connection)) }
+    var inputOwner: InputOwner { .client(loop.quotaOwner(of: connection, at: loop.address(of: connection))) }
 
     /// Adds a request behind the requests that are still waiting to be submitted. If none are waiting, returns false
     /// and does not add the request.

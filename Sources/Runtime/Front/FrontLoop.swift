@@ -170,9 +170,9 @@ package final class FrontLoop {
     }
 
     /// The session's user. A client that is anonymous or has no session counts by its `address`.
-    func inputOwner(of connection: ConnectionID?, at address: NetworkAddress?) -> InputOwner {
+    func quotaOwner(of connection: ConnectionID?, at address: NetworkAddress?) -> QuotaOwner {
         let user = connection.flatMap { shard.load(of: $0, branches: []) }?.user
-        return .client(QuotaOwner(user: user ?? "", address: address?.subscriber))
+        return QuotaOwner(user: user ?? "", address: address?.subscriber)
     }
 
     func memory(of connection: ConnectionID, branches: [ConnectionID]) -> (user: String, bytes: Int)? {

@@ -5,15 +5,15 @@ import Testing
 
 @Suite("The queue of log reads")
 final class ServiceQueuesTests {
-    /// So many bytes of waiting pages pause the queue.
+    /// So many bytes of waiting pages pause the reads of their user, Eve.
     private static let backlog = 1 << 30
 
     private var queues = ServiceQueues()
     private var started: [UInt64] = []
 
-    init() { queues.pageArrived(bytes: Self.backlog) }
+    init() { queues.pageArrived(for: .user("eve"), bytes: Self.backlog) }
 
-    private func resume() { queues.pageProcessed(bytes: Self.backlog) }
+    private func resume() { queues.pageProcessed(ReadID(rawValue: 0), of: .user("eve"), bytes: Self.backlog) }
 
     private func session(_ index: UInt32) -> ConnectionID { ConnectionID(index: index, generation: 1) }
 
@@ -21,9 +21,10 @@ final class ServiceQueuesTests {
     @discardableResult
     private func add(
         _ number: UInt64, of index: UInt32, root: UInt32, as kind: ServiceQueues.Kind = .logRead,
-        isForConsumer: Bool = false
+        isForConsumer: Bool = false, user: String = "eve"
     ) -> UInt64? {
-        let job = ServiceQueues.Job(ReadID(rawValue: number), isForConsumer: isForConsumer) { [unowned self] in
+        let id = ReadID(rawValue: number)
+        let job = ServiceQueues.Job(id, of: .user(user), isForConsumer: isForConsumer) { [unowned self] in
             started.append(number)
         }
         return queues.add(job, as: kind, of: session(index), root: session(root))?.rawValue
@@ -39,12 +40,72 @@ final class ServiceQueuesTests {
         #expect(Array(started.prefix(6)) == [1, 5_001, 2, 5_002, 3, 4])
     }
 
+    @Test("gives a user one turn, however many connections the user has")
+    func manyConnections() {
+        queues.setPresenceListsPaused(true)
+        for index: UInt32 in 1...1_000 { add(UInt64(index), of: index, root: index, as: .presenceList) }
+        for number: UInt64 in [5_001, 5_002] { add(number, of: 5_000, root: 5_000, as: .presenceList, user: "ann") }
+        queues.setPresenceListsPaused(false)
+        #expect(Array(started.prefix(6)) == [1, 5_001, 2, 5_002, 3, 4])
+    }
+
+    @Test("starts two reads of other users while one user's pages are waiting")
+    func extraReads() {
+        for (index, user) in ["eve", "ann", "ann", "bob", "cy"].enumerated() {
+            add(UInt64(index), of: UInt32(index), root: UInt32(index), user: user)
+        }
+        queues.pageArrived(for: .user("bob"), bytes: 1)
+        queues.jobEnded(ReadID(rawValue: 3), as: .logRead)
+        #expect(started == [1, 3])
+        queues.pageProcessed(ReadID(rawValue: 3), of: .user("bob"), bytes: 1)
+        #expect(started == [1, 3, 4])
+    }
+
+    @Test("replaces extra reads that the log has parked")
+    func parkedExtraReads() {
+        for index: UInt32 in 1...3 { add(UInt64(index), of: index, root: index, user: "user \(index)") }
+        queues.releaseSlowReads()
+        #expect(started == [1, 2])
+        queues.releaseSlowReads()
+        #expect(started == [1, 2, 3])
+    }
+
+    @Test("finds the user for an extra read behind many users with waiting pages")
+    func extraReadBehindMany() {
+        for index: UInt32 in 1...20 {
+            queues.pageArrived(for: .user("user \(index)"), bytes: 1)
+            add(UInt64(index), of: index, root: index, user: "user \(index)")
+        }
+        add(99, of: 99, root: 99, user: "ann")
+        queues.pageArrived(for: .user("eve"), bytes: 1)
+        #expect(started == [99])
+    }
+
+    @Test("starts no extra reads while the node is short of memory")
+    func extraReadsInShortage() {
+        queues.setShortOfMemory(true)
+        add(1, of: 1, root: 1, user: "ann")
+        #expect(started.isEmpty)
+        queues.setShortOfMemory(false)
+        #expect(started == [1])
+    }
+
+    @Test("drops all reads of a connection whose user has changed")
+    func changedUser() {
+        add(1, of: 0, root: 0)
+        add(2, of: 0, root: 0, user: "ann")
+        #expect(close(0) == [1, 2])
+        add(3, of: 1, root: 1)
+        resume()
+        #expect(started == [3])
+    }
+
     @Test("starts few reads while the node is short of memory")
     func shortage() {
         queues.setShortOfMemory(true)
         for index: UInt32 in 1...20 { add(UInt64(index), of: index, root: index) }
         resume()
-        queues.pageArrived(bytes: 2 << 20)
+        queues.pageArrived(for: .user("eve"), bytes: 2 << 20)
         queues.jobEnded(ReadID(rawValue: 1), as: .logRead)
         #expect(started.count == 4)
         queues.setShortOfMemory(false)

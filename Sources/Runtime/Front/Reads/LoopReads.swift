@@ -1,16 +1,25 @@
 import Broker
-import DequeModule
 import Model
 
 /// Runs a shard's reads outside its event loop, and passes the results back. A read gets a page of messages, the
 /// description of a topic, a presence list or a status report. Confined to one loop.
 final class LoopReads {
+    /// The result of a log read, on its way to one reader.
+    private struct Page {
+        let id: ReadID
+        let result: Result<TopicPage, Refusal>
+        /// The user in whose queue the page waits.
+        let owner: QuotaOwner
+        /// Whether further readers share this result.
+        let hasMoreReaders: Bool
+    }
+
     private var jobs: ServiceQueues
     private var sharedReads = SharedReads()
     private var sharedReport = SharedReport()
     /// Pages of messages from the log that are waiting to be passed to the shard. ``ServiceQueues`` limits their total
-    /// size.
-    private var pages = Deque<(id: ReadID, result: Result<TopicPage, Refusal>, hasMoreReaders: Bool)>()
+    /// size. Users take turns, because one user's filters can be slow.
+    private var pages = RoundRobin<QuotaOwner, Page>()
     private var budget = PageBudget()
     /// Whether a task has already been scheduled to pass `pages` to the shard.
     private var arePagesDue = false
@@ -27,9 +36,16 @@ final class LoopReads {
         if shard.isAbandoned(id) { return shard.cancelRead(id) }
         guard let connection = shard.connection(awaiting: id) else { return start() }
         guard loop.sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
-        let job = ServiceQueues.Job(id, isForConsumer: shard.isForConsumer(id), start: start)
+        let job = ServiceQueues.Job(
+            id, of: owner(of: id, on: loop), isForConsumer: shard.isForConsumer(id), start: start)
         let replaced = jobs.add(job, as: kind, of: connection, root: shard.root(of: connection))
         if let replaced { shard.cancelRead(replaced) }
+    }
+
+    /// The user who waits for a read. All reads without a session count as one user.
+    private func owner(of id: ReadID, on loop: FrontLoop) -> QuotaOwner {
+        let connection = loop.shard.connection(awaiting: id)
+        return loop.quotaOwner(of: connection, at: connection.flatMap { loop.address(of: $0) })
     }
 
     /// Cancels the reads of a closed session that have not started yet.
@@ -55,21 +71,23 @@ final class LoopReads {
         loop.services.read(read) { [port = loop.port, topic = read.topic] result in
             port.run { loop in
                 let ids = loop.reads.sharedReads.end(id, of: topic)
-                for id in ids { loop.reads.pageArrived(id, result, hasMoreReaders: id != ids.last, on: loop) }
+                for id in ids {
+                    let owner = loop.reads.owner(of: id, on: loop)
+                    let page = Page(id: id, result: result, owner: owner, hasMoreReaders: id != ids.last)
+                    loop.reads.pageArrived(page, on: loop)
+                }
             }
         }
     }
 
-    private func pageArrived(
-        _ id: ReadID, _ result: Result<TopicPage, Refusal>, hasMoreReaders: Bool, on loop: FrontLoop
-    ) {
-        let bytes = result.waitingBytes
-        jobs.pageArrived(bytes: bytes)
+    private func pageArrived(_ page: Page, on loop: FrontLoop) {
+        let bytes = page.result.waitingBytes
+        jobs.pageArrived(for: page.owner, bytes: bytes)
         // The readers of a shared page need only one copy.
-        if !hasMoreReaders { jobs.setShortOfMemory(loop.isAboveMemoryLimit(afterBuffering: bytes)) }
-        jobs.jobEnded(id, as: .logRead)
-        loop.afterDelivering(through: loop.shard.lastRecordNeeded(for: id, result)) { [self] in
-            pages.append((id, result, hasMoreReaders))
+        if !page.hasMoreReaders { jobs.setShortOfMemory(loop.isAboveMemoryLimit(afterBuffering: bytes)) }
+        jobs.jobEnded(page.id, as: .logRead)
+        loop.afterDelivering(through: loop.shard.lastRecordNeeded(for: page.id, page.result)) { [self] in
+            pages.append(page, from: page.owner)
             if !arePagesDue { processPages(on: loop) }
         }
     }
@@ -78,13 +96,15 @@ final class LoopReads {
     /// method pauses regularly to let the loop check its sockets (``PageBudget``).
     private func processPages(on loop: FrontLoop) {
         arePagesDue = false
-        while let (id, result, hasMoreReaders) = pages.popFirst() {
-            jobs.pageProcessed(bytes: result.waitingBytes)
+        while let page = pages.next() {
+            jobs.pageProcessed(page.id, of: page.owner, bytes: page.result.waitingBytes)
             let start = loop.settings.clock().monotonic
-            let isTurnOver = loop.callShardWithinTurn { $0.page(id, result, at: $1, into: &$2) }
+            let isTurnOver = loop.callShardWithinTurn { $0.page(page.id, page.result, at: $1, into: &$2) }
             let end = loop.settings.clock().monotonic
             budget.spend(end - start)
-            guard isTurnOver || budget.needsPause(hasMoreReaders: hasMoreReaders) else { continue }
+            // Keep the readers of a shared page together, so that they can share their next read too.
+            if page.hasMoreReaders, !isTurnOver { pages.repeatTurn(of: page.owner) }
+            guard isTurnOver || budget.needsPause(hasMoreReaders: page.hasMoreReaders) else { continue }
             arePagesDue = true
             loop.pause.then {
                 self.budget = PageBudget(afterPause: loop.settings.clock().monotonic - end)

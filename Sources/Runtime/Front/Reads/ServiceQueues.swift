@@ -14,8 +14,12 @@ package struct ServiceQueues {
     /// their own limit of the same size.
     private static let lookupLimit = 32
     /// 16 MiB. Pages that were read from the log wait until the loop handles them. While their total size is above this
-    /// limit, no new log read starts.
+    /// limit, only extra reads start.
     private static let waitingPageLimit = 16 << 20
+    /// The maximum number of *extra reads*, which run while normal reads are paused. They are reserved for users
+    /// without waiting pages, so that one user's backlog cannot stop everybody's reads. An extra read counts until its
+    /// page has been processed.
+    private static let extraReadLimit = 2
     /// The limits on reads in flight and on waiting pages while the node is above its memory limit. The normal limits
     /// could take a small node beyond the limit of its container.
     private static let shortageLimits = (reads: 4, waitingPageBytes: 1 << 20)
@@ -26,12 +30,13 @@ package struct ServiceQueues {
 
     package struct Job {
         fileprivate let id: ReadID
+        fileprivate let owner: QuotaOwner
         fileprivate let isForConsumer: Bool
         fileprivate let start: () -> Void
 
         /// - Parameter start: starts the job. It must not access the queues.
-        package init(_ id: ReadID, isForConsumer: Bool, start: @escaping () -> Void) {
-            (self.id, self.isForConsumer, self.start) = (id, isForConsumer, start)
+        package init(_ id: ReadID, of owner: QuotaOwner, isForConsumer: Bool, start: @escaping () -> Void) {
+            (self.id, self.owner, self.isForConsumer, self.start) = (id, owner, isForConsumer, start)
         }
     }
 
@@ -40,9 +45,10 @@ package struct ServiceQueues {
     private var presenceLists = ServiceQueue(limit: lookupLimit)
     private let readLimit: Int
     private var isShortOfMemory = false
-    private var waitingPageBytes = 0 {
-        didSet { limitReads() }
-    }
+    private var waitingPageBytes = 0
+    /// How many pages of each user are waiting. A user without waiting pages has no entry.
+    private var waitingPageCounts: [QuotaOwner: Int] = [:]
+    private var extraReads: [ReadID: QuotaOwner] = [:]
 
     /// - Parameter memory: the loop's share of `limits.memory-bytes`; nil if there is no limit.
     package init(memory: Int? = nil) {
@@ -59,7 +65,8 @@ package struct ServiceQueues {
     /// - Parameter root: the main session of the connection that `session` belongs to.
     /// - Returns: the id of the replaced job, which will never start.
     package mutating func add(_ job: Job, as kind: Kind, of session: ConnectionID, root: ConnectionID) -> ReadID? {
-        switch kind {
+        defer { startExtraReads() }
+        return switch kind {
         case .logRead: logReads.add(job, of: session, root: root)
         case .description: descriptions.add(job, of: session, root: root)
         case .presenceList: presenceLists.add(job, of: session, root: root)
@@ -75,11 +82,22 @@ package struct ServiceQueues {
         }
     }
 
-    /// Call this when a page has been read from the log. Its bytes count as waiting until ``pageProcessed(bytes:)`` is
-    /// called. New log reads are paused while too many bytes are waiting.
-    package mutating func pageArrived(bytes: Int) { waitingPageBytes += bytes }
+    /// Call this when a page has been read from the log. It counts as waiting until ``pageProcessed(_:of:bytes:)`` is
+    /// called. While too many bytes are waiting, only extra reads start.
+    package mutating func pageArrived(for owner: QuotaOwner, bytes: Int) {
+        waitingPageCounts[owner, default: 0] += 1
+        waitingPageBytes += bytes
+        limitReads()
+    }
 
-    package mutating func pageProcessed(bytes: Int) { waitingPageBytes -= bytes }
+    /// Call this when a page stops waiting. Pass the same owner and size as at its arrival.
+    package mutating func pageProcessed(_ id: ReadID, of owner: QuotaOwner, bytes: Int) {
+        let remaining = waitingPageCounts[owner, default: 0] - 1
+        waitingPageCounts[owner] = remaining > 0 ? remaining : nil
+        waitingPageBytes -= bytes
+        extraReads[id] = nil
+        limitReads()
+    }
 
     /// Lowers or restores the limits on log reads. Reads that have already started continue.
     package mutating func setShortOfMemory(_ isShort: Bool) {
@@ -90,6 +108,18 @@ package struct ServiceQueues {
     private mutating func limitReads() {
         let (reads, bytes) = isShortOfMemory ? Self.shortageLimits : (readLimit, Self.waitingPageLimit)
         logReads.setLimit(waitingPageBytes > bytes ? 0 : reads)
+        startExtraReads()
+    }
+
+    private mutating func startExtraReads() {
+        guard waitingPageBytes > Self.waitingPageLimit, !isShortOfMemory else { return }
+        for owner in logReads.nextOwners where extraReads.count < Self.extraReadLimit {
+            if waitingPageCounts[owner] != nil || extraReads.values.contains(owner) {
+                logReads.skipTurn(of: owner)
+            } else if let id = logReads.startNext(of: owner) {
+                extraReads[id] = owner
+            }
+        }
     }
 
     /// Pauses or resumes the lookups of presence lists. Lookups that have already started continue.
@@ -108,16 +138,20 @@ package struct ServiceQueues {
     /// Lets new log reads start even though slow ones are still running: the slow reads no longer count towards the
     /// concurrency limit. Call this method regularly while ``NodeServices/hasParkedReads`` is true. At other times,
     /// reads are slow because the log is busy, and more reads would only make its queue grow without limit.
-    mutating func releaseSlowReads() { logReads.releaseSlowJobs() }
+    package mutating func releaseSlowReads() {
+        for id in logReads.releaseSlowJobs() { extraReads[id] = nil }
+        startExtraReads()
+    }
 }
 
 /// Limits how many jobs of one kind a loop has in flight. A job is work that runs outside the loop on behalf of a
 /// session, such as a read of the log.
 ///
 /// A job cannot be cancelled after it has started. Without this limit, a client that keeps reconnecting could pile up
-/// any number of jobs. Jobs over the limit wait in this queue, which serves the connections in turn. The sessions of
-/// one connection share its turns, so a client gains nothing by opening many. When a session closes, its waiting jobs
-/// are dropped. The broker limits the number of jobs of each session.
+/// any number of jobs. Jobs over the limit wait in this queue, which serves the users in turn. A user's connections
+/// share that user's turns, and a connection's sessions share the connection's turns. So a client gains nothing by
+/// opening many. When a session closes, its waiting jobs are dropped. The broker limits the number of jobs of each
+/// session.
 private struct ServiceQueue {
     typealias Job = ServiceQueues.Job
 
@@ -128,12 +162,19 @@ private struct ServiceQueue {
     private var round = 0
     /// The waiting jobs of each session. A session without waiting jobs has no entry.
     private var waiting: [ConnectionID: (root: ConnectionID, jobs: Deque<Job>)] = [:]
-    /// The connections that have waiting jobs, in round-robin order. Each is identified by its main session.
-    private var turns = ArrivalList<ConnectionID>()
-    /// For each connection in `turns`, its sessions that have waiting jobs, in round-robin order.
-    private var sessionTurns: [ConnectionID: ArrivalList<ConnectionID>] = [:]
+    /// The users that have waiting jobs, in round-robin order.
+    private var ownerTurns = ArrivalList<QuotaOwner>()
+    /// For each user, the connections that have waiting jobs, in round-robin order. Each is identified by its main
+    /// session.
+    private var connectionTurns: [QuotaOwner: ArrivalList<ConnectionID>] = [:]
+    /// For each connection, its sessions that have waiting jobs, in round-robin order. If a client logs in as another
+    /// user, its connection uses the old user's turns until it has no more waiting jobs.
+    private var sessionTurns: [ConnectionID: (owner: QuotaOwner, sessions: ArrivalList<ConnectionID>)] = [:]
 
     init(limit: Int) { self.limit = limit }
+
+    /// The first 16 users in line. The limit keeps searches short.
+    var nextOwners: [QuotaOwner] { Array(ownerTurns.prefix(16)) }
 
     /// See ``ServiceQueues/add(_:as:of:root:)``.
     mutating func add(_ job: Job, of session: ConnectionID, root: ConnectionID) -> ReadID? {
@@ -146,8 +187,10 @@ private struct ServiceQueue {
         let replaced = outdated.map { jobs.remove(at: $0).id }
         jobs.append(job)
         waiting[session] = (root, jobs)
-        sessionTurns[root, default: ArrivalList()].append(session)
-        turns.append(root)
+        let owner = sessionTurns[root]?.owner ?? job.owner
+        sessionTurns[root, default: (owner, ArrivalList())].sessions.append(session)
+        connectionTurns[owner, default: ArrivalList()].append(root)
+        ownerTurns.append(owner)
         return replaced
     }
 
@@ -160,22 +203,32 @@ private struct ServiceQueue {
     /// Drops the waiting jobs of a closed session, and returns their ids.
     mutating func removeWaiting(of connection: ConnectionID) -> [ReadID] {
         guard let (root, jobs) = waiting.discard(connection) else { return [] }
-        sessionTurns[root]?.remove(connection)
-        if sessionTurns[root]?.isEmpty == true {
-            sessionTurns[root] = nil
-            turns.remove(root)
+        sessionTurns[root]?.sessions.remove(connection)
+        if sessionTurns[root]?.sessions.isEmpty == true, let owner = sessionTurns.removeValue(forKey: root)?.owner {
+            connectionTurns[owner]?.remove(root)
+            if connectionTurns[owner]?.isEmpty == true {
+                connectionTurns[owner] = nil
+                ownerTurns.remove(owner)
+            }
         }
         return jobs.map { $0.id }
     }
 
     /// Stops counting slow jobs toward the limit, so that they cannot block all other jobs. A job is slow if it was
     /// already in flight when this method was last called.
-    mutating func releaseSlowJobs() {
+    ///
+    /// - Returns: the ids of the slow jobs.
+    mutating func releaseSlowJobs() -> [ReadID] {
         let current = round
-        inFlight = inFlight.filter { $0.value == current }
+        let slow = Array(inFlight.filter { $0.value != current }.keys)
+        for id in slow { inFlight[id] = nil }
         round += 1
         startWaiting()
+        return slow
     }
+
+    /// Moves a user to the end of the line.
+    mutating func skipTurn(of owner: QuotaOwner) { ownerTurns.moveToEnd(owner) }
 
     /// Changes the maximum number of jobs in flight. A limit of 0 pauses the queue. Running jobs continue.
     mutating func setLimit(_ limit: Int) {
@@ -184,7 +237,9 @@ private struct ServiceQueue {
     }
 
     private mutating func startWaiting() {
-        while inFlight.count < limit, let job = removeNext() { start(job) }
+        while inFlight.count < limit, let owner = ownerTurns.first {
+            guard startNext(of: owner) != nil else { return }
+        }
     }
 
     private mutating func start(_ job: Job) {
@@ -192,18 +247,17 @@ private struct ServiceQueue {
         job.start()
     }
 
-    /// Removes and returns the next job. The job's session and connection each move to the end of the round-robin
-    /// order.
-    private mutating func removeNext() -> Job? {
-        guard let root = turns.first(where: { _ in true }),
-            let session = sessionTurns[root]?.first(where: { _ in true }),
+    /// Starts a user's next job regardless of the limit, and returns its id. The job's session, connection and user
+    /// each move to the end of the round-robin order.
+    mutating func startNext(of owner: QuotaOwner) -> ReadID? {
+        guard let root = connectionTurns[owner]?.first, let session = sessionTurns[root]?.sessions.first,
             let job = waiting[session]?.jobs.popFirst()
         else { return nil }
-        turns.remove(root)
-        turns.append(root)
-        sessionTurns[root]?.remove(session)
-        sessionTurns[root]?.append(session)
+        ownerTurns.moveToEnd(owner)
+        connectionTurns[owner]?.moveToEnd(root)
+        sessionTurns[root]?.sessions.moveToEnd(session)
         if waiting[session]?.jobs.isEmpty == true { _ = removeWaiting(of: session) }
-        return job
+        start(job)
+        return job.id
     }
 }

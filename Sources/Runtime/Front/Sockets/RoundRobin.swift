@@ -26,4 +26,9 @@ struct RoundRobin<Owner: Hashable, Element> {
         }
         return nil
     }
+
+    /// Gives the next turn to the owner that was just served, if it is still at the end of the line.
+    mutating func repeatTurn(of owner: Owner) {
+        if order.last == owner { order.prepend(order.removeLast()) }
+    }
 }
