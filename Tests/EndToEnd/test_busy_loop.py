@@ -101,7 +101,8 @@ SLOW_TAGS = {"op": "or", "nodes": [{"key": "a", "cmp": "ct", "val": "1112"}] * 6
 @contextmanager
 def tagged_channels(folder, client_count):
     """Yields a node, an admin's connection and Centrifugo clients. `news` has 300 messages, and `gate` has one."""
-    flags = auth_flags(folder, "loops: 1\n")
+    # This configuration has no pings to answer. A client that waits for its turn in the test would miss them.
+    flags = [*auth_flags(folder, "loops: 1\n"), *centrifugo.flags(folder)]
     with Cluster(1, *flags, token=token("root", ["admin"])) as cluster, ExitStack() as stack:
         node = cluster[0]
         admin = stack.enter_context(live(node, node.token))
@@ -120,7 +121,7 @@ def test_slow_recoveries_of_one_user_do_not_hold_up_the_reads_of_another(tmp_pat
     # The pages of 100 clients exceed the 16 MiB at which new reads pause.
     with tagged_channels(tmp_path, 100) as (node, admin, clients):
         for client in clients:
-            client.ask("connect", token=token("eve", ["user"]))
+            client.ask("connect", token=centrifugo.signed("eve"))
         for client in clients:
             client.socket.send(command)
 
@@ -136,7 +137,7 @@ def test_slow_recoveries_of_one_user_do_not_hold_up_the_reads_of_another(tmp_pat
 
 def test_the_loop_answers_while_one_event_completes_many_centrifugo_connects(tmp_path):
     channels = {"news": {"recover": True, "tf": SLOW_TAGS}, "gate": {"recover": True, "offset": 999}}
-    command = json.dumps({"id": 1, "connect": {"token": token("eve", ["user"]), "subs": channels}})
+    command = json.dumps({"id": 1, "connect": {"token": centrifugo.signed("eve"), "subs": channels}})
     with tagged_channels(tmp_path, 32) as (node, admin, clients):
         first, *others = clients
 
