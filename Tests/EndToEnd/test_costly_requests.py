@@ -134,6 +134,32 @@ def test_a_live_subscription_keeps_no_offsets_that_a_summary_entry_covers(node, 
     assert client.subscribe(topic)["cursor"] == summary
 
 
+def test_a_cursor_for_a_future_topic_keeps_no_entries_of_other_generations(node, connect_client, topic):
+    client = connect_client(node)
+    (partition,) = cursor = made_up_cursor(1)
+    others = {f"{partition[:-1]}{generation}": 2**53 - 1 for generation in range(2, 1_000)}
+    client.subscribe(f"{topic}/#", since={topic: cursor | others})
+    client.create(topic)
+    assert client.subscribe(topic)["cursor"] == cursor
+
+
+def test_an_unsubscribe_that_removes_nothing_costs_the_same_however_many_wildcards_match(one_loop, wire):
+    rooms = [f"a/a/a/a/a/a/{number}" for number in range(100)]
+
+    def unsubscribe():
+        for _ in range(50):
+            wire.say("unsubscribe", id=1, topicName=rooms)
+            await_responses(wire, len(rooms))
+
+    ask_all(wire, "create-topic", [{"topicName": room} for room in rooms])
+    few = loop_cpu_seconds(one_loop, unsubscribe)
+    wildcards = ["/".join(levels) + "/#" for levels in itertools.product("a+", repeat=6)]
+    fields = {f"field{number}": "x" * 100 for number in range(16)}
+    ask_all(wire, "subscribe", [{"topicName": each, "filters": fields} for each in wildcards])
+    many = loop_cpu_seconds(one_loop, unsubscribe)
+    assert many < TOLERANCE * few
+
+
 def test_the_deep_filters_of_a_users_consumers_share_a_limit_on_levels(one_loop, connect_client):
     first, second = connect_client(one_loop), connect_client(one_loop)
     first.ask("open-consumer", consumer="first")

@@ -124,6 +124,8 @@ final class Deliverer: RecordDeliverer {
                 touched.append(topic)
             }
         }
+        // Topics whose messages alternate are listed many times.
+        if touched.count > 2 { touched = Set(touched).sorted() }
         for topic in touched where context.topics[ifKnown: topic] != nil {
             feeds.sendListCursor(topic, &turn)
             for connection in context.topics[topic].selective {

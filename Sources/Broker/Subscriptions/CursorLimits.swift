@@ -10,6 +10,11 @@ extension Cursor {
 
     /// How many of this cursor's entries count towards the connection's limit.
     var excessEntryCount: Int { max(0, entryCount - Self.freeEntryCount) }
+
+    /// A copy without the entries for other generations of the topic. A client's cursor needs this step unless the log
+    /// has resolved it. Otherwise, it could have thousands of summary entries for one node, and each check of the
+    /// subscriber's position would scan them all.
+    func restricted(to topic: TopicDefinition) -> Cursor { generations { $0 == topic.generation } }
 }
 
 extension TopicFeed {

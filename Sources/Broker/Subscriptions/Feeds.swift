@@ -67,10 +67,10 @@ package final class Feeds {
     /// - The client is ahead of the event loop: it already has messages that the loop has yet to deliver.
     func goLive(_ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn) {
         guard let feed = context.sessions[sessionIndex].feeds[topic] else { return }
-        let isCaughtUp =
-            context.topics.deliveredThrough >= after && context.topics[topic].covers(seen)
-            && context.holdsCompleteRuns(of: seen)
-        if feed.selectors == nil, isCaughtUp, !context.topics[topic].isRestricted {
+        // The last two conditions scan the cursor, so the cheap ones come first.
+        if feed.selectors == nil, !context.topics[topic].isRestricted, context.topics.deliveredThrough >= after,
+            context.topics[topic].covers(seen), context.holdsCompleteRuns(of: seen)
+        {
             sendCursorNotice(sessionIndex, topic, &turn)
             move(sessionIndex, topic, to: .listed, &turn)
         } else if case .selective = feed.stage {

@@ -95,7 +95,7 @@ final class SubscriptionLifecycle {
         if let page = task.resolvedPage(of: definition) { return page }
         // The log returned no start position for this topic, because the topic was created after the lookup.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
-        return TopicPage(cursor: cursor)
+        return TopicPage(cursor: cursor.restricted(to: definition))
     }
 
     func activationRefusal(
@@ -181,7 +181,7 @@ final class SubscriptionLifecycle {
         let isHeld = topicWork.gather(topic, named: name, for: connection)
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
-            var start = startCursor ?? Cursor()
+            var start = startCursor?.restricted(to: context.topics[topic].definition) ?? Cursor()
             // For a table, the cursor must not be ahead of this node's latest offsets. Suppose that the client got
             // version 2 of a row from another node. This node may still send version 1, which overwrites the client's
             // copy. Moving the cursor back ensures that the client gets version 2 again once it arrives here.

@@ -445,10 +445,11 @@ final class TopicWorker {
         _ turn: inout Turn
     ) -> TopicWork.Leaving {
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
-        // Collect only the wildcards that the session is really subscribed to. The client can list many other wildcards
-        // in `unsubscribe`, beyond its subscription limits. Matching topics against those could be slow, and would
+        // Collect only the wildcards and names that the session is really subscribed to. The client can list many
+        // others in `unsubscribe`, beyond its subscription limits. Checking their topics could be slow, and would
         // change nothing.
         var wildcards: [TopicFilter] = []
+        var names: [TopicName] = []
         var seen: Set<TopicFilter> = []
         for filter in filters where seen.insert(filter).inserted {
             let tasks = context.sessions[sessionIndex].tasks[filter]?.sorted() ?? []
@@ -465,12 +466,12 @@ final class TopicWorker {
                     id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
             if let old = context.sessions[sessionIndex].subscriptions[filter] {
-                if filter.exact == nil { wildcards.append(filter) }
+                if let name = filter.exact { names.append(name) } else { wildcards.append(filter) }
                 presence.chargeLeaving(filter, old, context.sessions[sessionIndex].participant, at: turn.now.monotonic)
             }
             subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
         }
-        for topic in Set(filters.compactMap { $0.exact.flatMap { context.topics.index(of: $0) } }).sorted() {
+        for topic in names.compactMap({ context.topics.index(of: $0) }).sorted() {
             subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
         }
         if wildcards.count == 1, wildcards[0].literalParent != nil {
