@@ -115,6 +115,19 @@ def test_a_change_of_readers_is_not_confirmed_as_a_duplicate(node, connect_clien
     assert client.publish(topic, 1, key="a", messageId="m", **first) == original
 
 
+def test_the_revision_of_a_new_row_does_not_reveal_the_readers_of_a_deleted_one(guarded, connect_client, topic):
+    ann, eve = (connect_client(guarded, token(user, ["user"])) for user in ("ann", "eve"))
+    ann.create(topic, kind="table")
+
+    def revision(guess):
+        ann.publish(topic, 1, key=guess, readers={"users": ["ann", "doctor"]})
+        ann.publish(topic, None, key=guess)
+        eve.publish(topic, 2, key=guess, readers={"users": ["ann", "eve", guess]})
+        return eve.ask("get-row", topicName=topic, key=guess)["revision"]
+
+    assert revision("doctor") == revision("lawyer")
+
+
 def test_misspelled_or_misplaced_readers_do_not_make_a_public_row(node, connect_client, topic):
     client = connect_client(node)
     client.create(topic, kind="table")

@@ -18,7 +18,8 @@ extension RowDraft {
     package func version(after known: RowHead?, isEnd: Bool) -> Result<RowVersion, RowRefusal> {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
-        let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
+        let isOutsider = writer.map { known?.readers?.include($0) == false } == true
+        let isHidden = exists && isOutsider
         // Refuse to overwrite a row that is hidden from the publisher. If the publisher lacks the right to create rows,
         // return `.forbidden(.create)`, just as if the row did not exist. The error then does not reveal the hidden
         // row.
@@ -45,8 +46,9 @@ extension RowDraft {
             return .failure(.hidesFromOwner)
         }
         // A write that removes readers from the row gets a much higher revision, so that a concurrent write cannot undo
-        // it. The same applies when the table's owner deletes a row that the owner may not read (`isHidden`).
-        let removesReaders = isHidden || next?.covers(known.readers) == false
+        // it. The same applies when the table's owner deletes a row that the owner may not read, and when an outsider
+        // reuses a deleted row's key for a private row. Comparing the lists would let the outsider test a guess.
+        let removesReaders = isOutsider ? next != nil : next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)
         return .success(RowVersion(revision: revision, readers: next, former: known.former.adding(known.readers)))
