@@ -134,13 +134,14 @@ def test_a_live_subscription_keeps_no_offsets_that_a_summary_entry_covers(node, 
     assert client.subscribe(topic)["cursor"] == summary
 
 
-def test_a_cursor_for_a_future_topic_keeps_no_entries_of_other_generations(node, connect_client, topic):
+@pytest.mark.parametrize(("generations", "kept"), [(128, 128), (129, 1)])
+def test_a_cursor_for_a_future_topic_cannot_keep_many_generations(node, connect_client, topic, generations, kept):
     client = connect_client(node)
-    (partition,) = cursor = made_up_cursor(1)
-    others = {f"{partition[:-1]}{generation}": 2**53 - 1 for generation in range(2, 1_000)}
-    client.subscribe(f"{topic}/#", since={topic: cursor | others})
+    (partition,) = made_up_cursor(1)
+    entries = [(f"{partition[:-1]}{number + 1}", 2**53 - 1) for number in range(generations)]
+    client.subscribe(f"{topic}/#", since={topic: dict(entries)})
     client.create(topic)
-    assert client.subscribe(topic)["cursor"] == cursor
+    assert client.subscribe(topic)["cursor"] == dict(entries[-kept:])
 
 
 def test_an_unsubscribe_that_removes_nothing_costs_the_same_however_many_wildcards_match(one_loop, wire):

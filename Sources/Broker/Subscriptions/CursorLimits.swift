@@ -11,10 +11,17 @@ extension Cursor {
     /// How many of this cursor's entries count towards the connection's limit.
     var excessEntryCount: Int { max(0, entryCount - Self.freeEntryCount) }
 
-    /// A copy without the entries for other generations of the topic. A client's cursor needs this step unless the log
-    /// has resolved it. Otherwise, it could have thousands of summary entries for one node, and each check of the
-    /// subscriber's position would scan them all.
-    func restricted(to topic: TopicDefinition) -> Cursor { generations { $0 == topic.generation } }
+    /// A copy with only the newest generation of the topic, if the cursor has more than 128 summary entries.
+    ///
+    /// A client's cursor needs this step unless the log has resolved it. A forged cursor can repeat one real node in
+    /// thousands of generations, and each check of the subscriber's position would scan them all.
+    var withoutExcessGenerations: Cursor {
+        guard completePartitions.count > Self.freeEntryCount else { return self }
+        var newest: UInt32 = 0
+        for partition in completePartitions { newest = max(newest, partition.generation) }
+        for partition in offsets.keys { newest = max(newest, partition.generation) }
+        return generations { $0 == newest }
+    }
 }
 
 extension TopicFeed {

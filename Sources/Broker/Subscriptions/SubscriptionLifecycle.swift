@@ -95,7 +95,7 @@ final class SubscriptionLifecycle {
         if let page = task.resolvedPage(of: definition) { return page }
         // The log returned no start position for this topic, because the topic was created after the lookup.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
-        return TopicPage(cursor: cursor.restricted(to: definition))
+        return TopicPage(cursor: cursor.withoutExcessGenerations)
     }
 
     func activationRefusal(
@@ -149,6 +149,8 @@ final class SubscriptionLifecycle {
         if task.filter.hasWildcard, let cursors = task.since?.cursors {
             let filter = task.filter
             pending = cursors.filter { filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
+            // Do this now, because creating a topic visits all its subscribers in one step.
+            pending = pending.mapValues { $0.withoutExcessGenerations }
         }
         guard
             let replaced = context.subscriptions.insert(
@@ -181,7 +183,7 @@ final class SubscriptionLifecycle {
         let isHeld = topicWork.gather(topic, named: name, for: connection)
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
-            var start = startCursor?.restricted(to: context.topics[topic].definition) ?? Cursor()
+            var start = startCursor ?? Cursor()
             // For a table, the cursor must not be ahead of this node's latest offsets. Suppose that the client got
             // version 2 of a row from another node. This node may still send version 1, which overwrites the client's
             // copy. Moving the cursor back ensures that the client gets version 2 again once it arrives here.
