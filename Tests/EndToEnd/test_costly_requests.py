@@ -144,6 +144,21 @@ def test_a_cursor_for_a_future_topic_cannot_keep_many_generations(node, connect_
     assert client.subscribe(topic)["cursor"] == dict(entries[-kept:])
 
 
+@pytest.mark.parametrize("kind", ["stream", "table"])
+@pytest.mark.parametrize("summary_index", [0, -1], ids=["distinct", "redundant"])
+def test_creating_a_topic_does_not_scan_the_cursors_that_wait_for_it(one_loop, wire, kind, summary_index):
+    cursor = made_up_cursor(16_000)
+    cursor[list(cursor)[summary_index]] = 2**53 - 1
+    rooms = [f"room{number}" for number in range(6)]
+    subscriptions = [{"topicName": f"{room}/#", "since": {room: cursor}} for room in rooms]
+    topics = [{"topicName": room, "kind": kind} for room in rooms]
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(contextlib.closing(Wire(one_loop))) for _ in range(6)]
+        parsing = loop_cpu_seconds(one_loop, lambda: [ask_all(each, "subscribe", subscriptions) for each in clients])
+        creating = loop_cpu_seconds(one_loop, lambda: ask_all(wire, "create-topic", topics))
+    assert creating < parsing / 30
+
+
 def test_an_unsubscribe_that_removes_nothing_costs_the_same_however_many_wildcards_match(one_loop, wire):
     rooms = [f"a/a/a/a/a/a/{number}" for number in range(100)]
 

@@ -60,6 +60,15 @@ struct CursorTests {
         #expect(cursor == Cursor([run(2): 8]), "a node that holds less is named run by run")
     }
 
+    @Test("finds the offsets and summary entries that are ahead of another cursor")
+    func entriesAhead() {
+        let cursor = Cursor([run(2): Cursor.completeOffset, run(3): 5, run(4): 7])
+        let other = Cursor([run(2): 9, run(3): 5, run(4): 6])
+        #expect(cursor.entries(after: other) == Cursor([run(2): Cursor.completeOffset, run(4): 7]))
+        #expect(cursor.entries(after: Cursor([run(3): Cursor.completeOffset])) == Cursor([run(4): 7]))
+        #expect(cursor.entries(after: cursor).isEmpty)
+    }
+
     @Test("refuses text that is truncated, padded or lists a partition twice")
     func refusals() throws {
         let text = Cursor([partition: 7]).compactText

@@ -160,8 +160,8 @@ package final class CatchUp {
 
     /// Advances a reader to `cursor` without delivering the messages in between or reporting a gap.
     private func skip(to cursor: Cursor, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        for (partition, offset) in cursor.sorted
-        where offset > feeds.reader(sessionIndex, topic)?.cursor[partition] ?? .max {
+        guard let ahead = feeds.reader(sessionIndex, topic).map({ cursor.entries(after: $0.cursor) }) else { return }
+        for (partition, offset) in ahead.sorted {
             feeds.skip(partition, offset, sessionIndex, topic, &turn)
             feeds.edit(sessionIndex, topic) { $0.cursor.advance(partition, to: offset) }
         }
@@ -223,6 +223,7 @@ package final class CatchUp {
             for gap in page.gaps where gap.from - 1 <= replay.cursor[gap.partition] { reportGap(gap, &replay, &turn) }
         }
         skip(to: page.cursor, sessionIndex, topic, &turn)
+        feeds.edit(sessionIndex, topic) { $0.cursor = $0.cursor.trimmed }
         continueCatchUp(sessionIndex, topic, &turn)
     }
 
@@ -258,11 +259,15 @@ package final class CatchUp {
         case nil, .reading: return
         case .listed:
             let reading = TopicFeed.Reading(cursor: context.topics[topic].heads, after: context.topics.deliveredThrough)
-            feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
-        case .selective(var seen, let after):
-            for (partition, offset) in context.topics[topic].heads.offsets { seen.advance(partition, to: offset) }
+            return feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
+        case .selective(let seen, let after):
             let reading = TopicFeed.Reading(cursor: seen, after: max(after, context.topics.deliveredThrough))
             feeds.move(sessionIndex, topic, to: .reading(reading), &turn)
+        }
+        // The feed now holds the only reference to the client's cursor, so advancing it makes no copy.
+        let heads = context.topics[topic].heads
+        feeds.edit(sessionIndex, topic) { reading in
+            for (partition, offset) in heads.offsets { reading.cursor.advance(partition, to: offset) }
         }
     }
 
@@ -327,6 +332,7 @@ package final class CatchUp {
             if feed.selectors?.count == 1, feed.selectors?[0].acceptsNothing == true, reading.read == nil,
                 !reading.isHeld
             {
+                work += feed.cursorCopyCost
                 skip(to: context.topics[topic].heads, sessionIndex, topic, &turn)
                 feeds.edit(sessionIndex, topic) { $0.after = max($0.after, context.topics.deliveredThrough) }
             }

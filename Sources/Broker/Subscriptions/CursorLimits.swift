@@ -11,11 +11,22 @@ extension Cursor {
     /// How many of this cursor's entries count towards the connection's limit.
     var excessEntryCount: Int { max(0, entryCount - Self.freeEntryCount) }
 
-    /// A copy with only the newest generation of the topic, if the cursor has more than 128 summary entries.
+    /// A copy without the entries that would slow down each check of a subscriber's position. Small cursors stay as
+    /// they are.
     ///
-    /// A client's cursor needs this step unless the log has resolved it. A forged cursor can repeat one real node in
-    /// thousands of generations, and each check of the subscriber's position would scan them all.
-    var withoutExcessGenerations: Cursor {
+    /// Trimming scans the cursor, so do it while handling the client's own request. Later steps, such as creating a
+    /// topic or delivering a message, visit all subscribers at once, and must neither scan nor copy their cursors.
+    var trimmed: Cursor {
+        guard excessEntryCount > 0 else { return self }
+        var cursor = withoutExcessGenerations.reduced
+        // A client can choose a size at which adding the topic's real partitions would rehash the whole cursor.
+        if cursor.excessEntryCount > 0 { cursor.reserveCapacity(adding: Self.freeEntryCount) }
+        return cursor
+    }
+
+    /// A copy with only the newest generation of the topic, if the cursor has more than 128 summary entries. A forged
+    /// cursor can repeat one real node in thousands of generations.
+    private var withoutExcessGenerations: Cursor {
         guard completePartitions.count > Self.freeEntryCount else { return self }
         var newest: UInt32 = 0
         for partition in completePartitions { newest = max(newest, partition.generation) }

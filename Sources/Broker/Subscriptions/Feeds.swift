@@ -76,9 +76,7 @@ package final class Feeds {
         } else if case .selective = feed.stage {
             context.sessions[sessionIndex].feeds[existing: topic].stage = .selective(seen: seen, after: after)
         } else {
-            // The check above runs again after each batch of messages, and would scan all redundant offsets each time.
-            let kept = seen.excessEntryCount > 0 ? seen.reduced : seen
-            move(sessionIndex, topic, to: .selective(seen: kept, after: after), &turn)
+            move(sessionIndex, topic, to: .selective(seen: seen, after: after), &turn)
         }
     }
 

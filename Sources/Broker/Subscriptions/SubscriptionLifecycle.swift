@@ -95,7 +95,7 @@ final class SubscriptionLifecycle {
         if let page = task.resolvedPage(of: definition) { return page }
         // The log returned no start position for this topic, because the topic was created after the lookup.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
-        return TopicPage(cursor: cursor.withoutExcessGenerations)
+        return TopicPage(cursor: cursor.trimmed)
     }
 
     func activationRefusal(
@@ -149,8 +149,7 @@ final class SubscriptionLifecycle {
         if task.filter.hasWildcard, let cursors = task.since?.cursors {
             let filter = task.filter
             pending = cursors.filter { filter.matches($0.key) && authorizer.readable($0.key, sessionIndex) == nil }
-            // Do this now, because creating a topic visits all its subscribers in one step.
-            pending = pending.mapValues { $0.withoutExcessGenerations }
+            pending = pending.mapValues { $0.trimmed }
         }
         guard
             let replaced = context.subscriptions.insert(

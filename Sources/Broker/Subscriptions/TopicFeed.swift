@@ -5,6 +5,8 @@ import Model
 struct TopicFeed {
     /// Parsing this many bytes of JSON takes about as long as delivering a message to one receiver.
     private static let parsedBytesPerDelivery = 128
+    /// Copying this many entries of a cursor counts as one delivery.
+    private static let copiedEntriesPerDelivery = 32
 
     /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
@@ -64,10 +66,13 @@ struct TopicFeed {
     /// How many messages can be checked against the selectors in one round of work. At least 1.
     var messagesPerRound: Int { max(1, FeedSweeps.feedsPerRound / max(1, selectors?.checkingCost ?? 0)) }
 
+    /// The work of copying the client's cursor, in deliveries; 0 for a cursor of normal size.
+    var cursorCopyCost: Int { excessEntryCount / Self.copiedEntriesPerDelivery }
+
     /// Estimates the work of checking and sending `items`. One unit is the work of delivering one small message.
     func cost(ofReplaying items: some Sequence<Sequenced>) -> Int {
         let (checkingCost, needsParsing) = (selectors?.checkingCost ?? 0, selectors?.needsParsing ?? false)
-        return items.reduce(0) { total, item in
+        return items.reduce(cursorCopyCost) { total, item in
             guard let message = item.record.message else { return total + 1 }
             let parsingCost = needsParsing ? 1 + message.payload.count / Self.parsedBytesPerDelivery : 0
             return total + checkingCost + parsingCost + DeliveryBacklog.cost(of: item.record)

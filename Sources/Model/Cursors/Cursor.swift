@@ -57,11 +57,23 @@ package struct Cursor: Equatable, Sendable {
     }
 
     /// Caps each partition's offset at its offset in `other`. A partition that is missing from `other` counts as offset
-    /// 0.
+    /// 0, and the summary entries of `other` are ignored. The work depends only on the size of `other`.
     package mutating func limit(to other: Cursor) {
-        let partitions = completeRuns.isEmpty ? Set(offsets.keys) : Set(offsets.keys).union(other.offsets.keys)
-        self = Cursor(Dictionary(uniqueKeysWithValues: partitions.map { ($0, min(self[$0], other[$0])) }))
+        var limited = Cursor()
+        for (partition, offset) in other.offsets { limited.advance(partition, to: min(self[partition], offset)) }
+        self = limited
     }
+
+    /// The entries that are ahead of `other`.
+    package func entries(after other: Cursor) -> Cursor {
+        var ahead = Cursor()
+        ahead.offsets = offsets.filter { $0.value > other[$0.key] }
+        for partition in completePartitions where !other.isComplete(partition) { ahead.complete(through: partition) }
+        return ahead
+    }
+
+    /// Makes room for `count` more partitions, so that adding them does not rehash the existing ones.
+    package mutating func reserveCapacity(adding count: Int) { offsets.reserveCapacity(offsets.count + count) }
 
     private static func raise(_ held: inout UInt64, to offset: UInt64) {
         if offset > held { held = offset }
