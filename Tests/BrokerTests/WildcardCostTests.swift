@@ -70,10 +70,14 @@ struct WildcardCostTests {
 
     @Test(
         "is limited for peers without hiding a topic from them",
-        arguments: [("a/+/c/+", "a/+/#"), ("a/b/c/+/e", "a/b/c/#"), ("+/b/", "+/b/"), ("a/b/c/d", "a/b/c/d")])
+        arguments: [
+            ("a/+/c/+", "a/+/#"), ("a/b/c/+/e", "a/b/c/#"), ("+/b/", "+/b/"), ("a/b/c/d", "a/b/c/d"), ("/+//", "/+/#"),
+            ("e\u{301}/+/c/d", "e\u{301}/+/#"), ("a/+/e\u{301}/d", "a/+/#"), ("+/\u{F73}/\u{301}/d", "+/\u{F73}/#"),
+        ])
     func widening(text: String, expected: String) {
         let widened = filter(text).widened(afterLevels: 2)
         #expect(widened == filter(expected) && widened.covers(filter(text)))
+        #expect(Array(widened.text.utf8) == Array(expected.utf8))
     }
 
     @Test("of a session reduces the number of topics that one turn subscribes it to")

@@ -45,6 +45,27 @@ struct Spelling: Hashable, Sendable {
         }
     }
 
+    /// The first `count` levels, followed by `/#`. The text must have more levels than that. The result needs no
+    /// normalizing, because each level is composed separately.
+    func widened(afterLevels count: Int) -> Spelling {
+        func widen(_ bytes: UnsafeBufferPointer<UInt8>) -> [UInt8] {
+            var slashCount = 0
+            let kept = bytes.prefix { byte in
+                if byte == UInt8(ascii: "/") { slashCount += 1 }
+                return slashCount < count
+            }
+            return Array(kept) + Array("/#".utf8)
+        }
+        var (original, hasher) = (storage, Hasher())
+        let given = original.withUTF8(widen)
+        let composed = withComposedBytes(widen)
+        composed.withUnsafeBytes { hasher.combine(bytes: $0) }
+        let isComposed = given == composed
+        let bytes: [UInt8] = isComposed ? given : given + [0] + composed
+        return Spelling(
+            storage: String(decoding: bytes, as: UTF8.self), hash: hasher.finalize(), isComposed: isComposed)
+    }
+
     /// The hash of the composed text. It differs from process to process.
     var hash: UInt32 { bits >> 1 }
 

@@ -215,7 +215,12 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
         let kept = max(count, first, 1)
         guard levels.count > kept + 1 else { return self }
-        return (try? TopicFilter(text.topicLevels[..<kept].joined(separator: "/") + "/#")) ?? self
+        return TopicFilter(levels: Array(levels[..<kept]) + [.rest], spelling: spelling.widened(afterLevels: kept))
+    }
+
+    private init(levels: [TopicLevel], spelling: Spelling) {
+        self.levels = levels
+        self.spelling = spelling
     }
 
     /// The filter `#`. It matches every topic except system topics.
