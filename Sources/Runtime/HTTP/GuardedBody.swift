@@ -10,18 +10,23 @@ import NIOCore
 struct GuardedBody: AsyncSequence, Sendable {
     typealias Element = ByteBuffer
 
+    /// A larger body needs a turn of its own for parsing, because reading it may have ended the handler's first turn.
+    private static let smallBytes = 512
+
     let body: RequestBody
     let memory: HandlerGuard
+    let handlers: HandlerQueue
     let channel: any Channel
 
     func makeAsyncIterator() -> AsyncIterator {
-        AsyncIterator(parts: body.makeAsyncIterator(), memory: memory, channel: channel)
+        AsyncIterator(parts: body.makeAsyncIterator(), memory: memory, handlers: handlers, channel: channel)
     }
 
     /// Counts the bytes of the body while a route reads them.
     struct AsyncIterator: AsyncIteratorProtocol {
         var parts: RequestBody.AsyncIterator
         let memory: HandlerGuard
+        let handlers: HandlerQueue
         let channel: any Channel
         var byteCount = 0
 
@@ -29,6 +34,9 @@ struct GuardedBody: AsyncSequence, Sendable {
             if let part = try await parts.next() {
                 byteCount += part.readableBytes
                 return part
+            }
+            if byteCount > GuardedBody.smallBytes {
+                await handlers.waitForTurn(of: NetworkAddress(channel.remoteAddress))
             }
             guard memory.allowsParsing(byteCount, isConnected: channel.isActive) else {
                 throw Refusal.unavailable("the node is short of memory: try again, or send less data")

@@ -16,6 +16,7 @@ struct HTTPServing: Sendable {
     let gate: FrontGate
     let admission: AdmissionControl
     let logger: Logger
+    private let handlers = HandlerQueue()
 
     /// Creates Hummingbird's HTTP/1 channel with all routes.
     func takeover() -> HTTPTakeover {
@@ -39,6 +40,8 @@ struct HTTPServing: Sendable {
             responder: { request, writer, channel in
                 // A proxy can reuse an admin's connection for another client.
                 if let stream = channel as? HTTPStream { stream.isSendingBackup = false }
+                // Wait before asking the gate, so that a stopping node need not work off the backlog.
+                if !request.isSmallProbe { await handlers.waitForTurn(of: NetworkAddress(channel.remoteAddress)) }
                 let isOpen = gate.admitRequest()
                 var refusal: Refusal? = isOpen ? nil : .draining
                 var client: NetworkAddress?
@@ -82,7 +85,7 @@ struct HTTPServing: Sendable {
             if head.method == .head { head.method = .get }
             // The check of the login cookie needs the scheme. See `RESTEndpoint.credentials(of:)`.
             head.scheme = (context.channel as? HTTPStream)?.isSecure == true ? "https" : "http"
-            let body = GuardedBody(body: request.body, memory: memory, channel: context.channel)
+            let body = GuardedBody(body: request.body, memory: memory, handlers: handlers, channel: context.channel)
             let asked = Request(head: head, body: RequestBody(asyncSequence: body))
             let response = try await responder.respond(to: asked, context: context)
             if let refusal = refusalIfUnaffordable(response, to: asked) { return refusal }
@@ -170,6 +173,16 @@ struct HTTPServing: Sendable {
         // Allow cookies only if the configuration lists this origin by name. `*` is not enough.
         if authentication.value.origins.contains(origin) { response.headers[.accessControlAllowCredentials] = "true" }
         response.headers[.accessControlMaxAge] = "600"
+    }
+}
+
+extension Request {
+    /// Whether this is a health probe with so few headers that answering it is certain to be cheap.
+    fileprivate var isSmallProbe: Bool {
+        guard head.path == "/healthz" || head.path == "/readyz", headers.count <= 16 else { return false }
+        var size: Int = head.authority?.utf8.count ?? 0
+        for field in headers { size += field.withUnsafeBytesOfValue { $0.count } }
+        return size <= 512
     }
 }
 
