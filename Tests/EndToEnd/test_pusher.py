@@ -274,6 +274,12 @@ def test_terminating_closes_the_connections_of_one_user_of_one_app(nodes, client
     namesake.ping()
 
 
+@pytest.mark.parametrize("rest", ["/a" * 14, "?" + "&".join(map(str, range(17)))], ids=["segments", "parameters"])
+def test_the_api_counts_the_parts_of_a_url_before_it_checks_the_signature(nodes, rest):
+    answer = requests.get(f"http://{nodes[0].front}/apps/2/channels{rest}", timeout=LIMIT)
+    assert answer.status_code == 400 and "at most 16" in answer.text
+
+
 def test_the_api_refuses_forged_and_invalid_requests(nodes, monkeypatch):
     api = server(nodes[0])._pusher_client
 

@@ -48,18 +48,29 @@ struct PusherEndpoint: Sendable {
     }
 
     private func verify(_ request: HummingbirdCore.Request) throws -> PusherSignedRequest {
-        let query = try (request.uri.query ?? "").split(separator: "&").map { item in
+        let query = try Self.split(request.uri.query ?? "", at: "&").map { item in
             let parts = item.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             return (name: try Self.decode(parts[0]), value: parts.count == 2 ? try Self.decode(parts[1]) : "")
         }
         return try PusherSignedRequest(
             method: request.method.rawValue, path: request.uri.path,
-            segments: try request.uri.path.split(separator: "/").map(Self.decode), query: query, apps: apps,
+            segments: try Self.split(request.uri.path, at: "/").map(Self.decode), query: query, apps: apps,
             at: rest.settings.clock().wall)
     }
 
     /// The maximum length of a path segment or a query parameter, before percent-decoding.
     private static let partLimit = 1_024
+    /// The maximum number of path segments, and of query parameters. No call of the API needs more than seven.
+    private static let partCountLimit = 16
+
+    private static func split(_ text: String, at separator: Unicode.Scalar) throws -> [Substring] {
+        let parts = text.utf8.split(separator: UInt8(ascii: separator), maxSplits: partCountLimit)
+        guard parts.count <= partCountLimit else {
+            throw Refusal.invalidMessage(
+                "the URL may have at most \(partCountLimit) path segments and \(partCountLimit) query parameters")
+        }
+        return parts.map { Substring($0) }
+    }
 
     private static func decode(_ part: Substring) throws -> String {
         guard part.utf8.count <= partLimit, let text = part.removingPercentEncoding else {
