@@ -24,7 +24,7 @@ package struct TopicRead: Equatable, Sendable {
     /// partitions, even old ones. Set this property if you need each message's number within the topic
     /// (``TopicPage/numbers``).
     package var numberedHeads: Cursor?
-    /// The user whose access to table rows is checked; nil to return all rows. Applies only to the read mode `history`.
+    /// The user whose access to table rows is checked; nil to return all rows. Applies only to `history` and `row`.
     ///
     /// Rows that the user may not read are left out of the result. These hidden rows count towards ``messageLimit``, to
     /// bound the work. They do not count towards ``byteLimit``, because the user could otherwise infer their size from

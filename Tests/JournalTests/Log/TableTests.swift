@@ -146,6 +146,18 @@ struct TableTests {
         }
     }
 
+    @Test("loads a row by its key only for its readers", arguments: ["ann", "eve"])
+    mutating func hiddenKey(user: String) throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(kind: .table)])
+        try log.store([author.row("a", 1, payload: "1", readers: RowReaders(users: ["ann"], groups: []))])
+        var read = TopicRead(topic: .news, generation: 1, mode: .row("a", through: 0), messageLimit: 1, byteLimit: 1)
+        read.viewer = Principal(user: user, roles: ["user"])
+        let page = try log.read(read, at: .at(2_000)).found()
+        let expected: [String] = user == "ann" ? ["1"] : []
+        #expect(payloads(page) == expected)
+    }
+
     @Test("finds a row by its key unless it is deleted")
     mutating func byKey() throws {
         var log = try table()

@@ -66,9 +66,10 @@ extension Log {
             page.reached = appendedThrough
         case .row(let key, _):
             page = TopicPage(reached: appendedThrough)
-            if let row = topic.row(key), try !reader.add(row.entry) {
-                damaged.append((row.partition, row.entry.sequence))
-            }
+            guard let row = topic.row(key) else { break }
+            // Never load a hidden row. The wait for the disk would tell the viewer that the key exists.
+            if let viewer = read.viewer, topic.rows.isHidden(row.entry.sequence, from: viewer) { break }
+            if try !reader.add(row.entry) { damaged.append((row.partition, row.entry.sequence)) }
         }
         if !damaged.isEmpty {
             for (partition, sequence) in damaged {
