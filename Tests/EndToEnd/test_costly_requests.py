@@ -156,7 +156,8 @@ def test_creating_a_topic_does_not_scan_the_cursors_that_wait_for_it(one_loop, w
         clients = [stack.enter_context(contextlib.closing(Wire(one_loop))) for _ in range(6)]
         parsing = loop_cpu_seconds(one_loop, lambda: [ask_all(each, "subscribe", subscriptions) for each in clients])
         creating = loop_cpu_seconds(one_loop, lambda: ask_all(wire, "create-topic", topics))
-    assert creating < parsing / 30
+    # Creating takes about 1/700 as long as parsing. A single scan of the cursors would raise that to 1/40.
+    assert creating < parsing / 70
 
 
 def test_an_unsubscribe_that_removes_nothing_costs_the_same_however_many_wildcards_match(one_loop, wire):
