@@ -31,6 +31,17 @@ def test_topics_are_created_read_listed_and_deleted(node, topic):
     assert node.call("DELETE", path_of(topic))[0] == 404
 
 
+@pytest.mark.parametrize("start", ["//api/v1/topics", "/api//v1/topics", "/api/v1//topics", "///api/v1//topics"])
+def test_surplus_slashes_do_not_lead_to_another_topic_or_node(node, topic, start):
+    names = [topic, f"/{topic}", f"{topic}//a"]
+    for name in names:
+        assert node.call("POST", start, {"name": name})[0] == 201
+    for name in names:
+        assert node.call("POST", f"{start}/{name}/messages", {"message": name, "ack": "stored"})[0] == 201
+        assert [each["data"] for each in node.get(f"{path_of(name)}/messages")["data"]["messages"]] == [name]
+    assert node.call("GET", f"{start}/{topic}?node=another")[0] == 421
+
+
 def test_names_of_deleted_topics_are_forgotten(node, topic):
     def purge():
         status, answer = node.call("POST", "/api/v1/cluster/purge")

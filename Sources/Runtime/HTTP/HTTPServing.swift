@@ -62,7 +62,7 @@ struct HTTPServing: Sendable {
                 if let refusal {
                     response = .refusal(refusal)
                 } else {
-                    response = await respond(request, RoostContext(source: source), responder)
+                    response = await respond(request.withNormalizedPath, RoostContext(source: source), responder)
                 }
                 addCommonHeaders(&response, to: request, isSecure: (channel as? HTTPStream)?.isSecure == true)
                 let isHead = request.method == .head
@@ -177,6 +177,15 @@ struct HTTPServing: Sendable {
 }
 
 extension Request {
+    /// See ``HTTPPaths/normalized(_:)``.
+    fileprivate var withNormalizedPath: Request {
+        guard var target = HTTPPaths.normalized(uri.path) else { return self }
+        if let query = uri.query { target += "?" + query }
+        var normalized = head
+        normalized.path = target
+        return Request(head: normalized, body: body)
+    }
+
     /// Whether this is a health probe with so few headers that answering it is certain to be cheap.
     fileprivate var isSmallProbe: Bool {
         guard head.path == "/healthz" || head.path == "/readyz", headers.count <= 16 else { return false }
