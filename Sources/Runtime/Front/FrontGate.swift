@@ -1,3 +1,4 @@
+import NIOCore
 import Synchronization
 
 /// Decides whether the node accepts HTTP requests, and counts the requests in progress. All event loops share one gate.
@@ -5,6 +6,7 @@ package final class FrontGate: Sendable {
     private let isClosing = Atomic<Bool>(false)
     private let isSealed = Atomic<Bool>(false)
     private let unanswered = Atomic<Int>(0)
+    private let handlers = HandlerQueue()
 
     package init() {}
 
@@ -26,6 +28,14 @@ package final class FrontGate: Sendable {
     func admitRequest() -> Bool {
         unanswered.add(1, ordering: .sequentiallyConsistent)
         return !isSealed.load(ordering: .sequentiallyConsistent)
+    }
+
+    /// Waits for a turn in the ``HandlerQueue``. A handler needs a new turn for costly work that follows a suspension.
+    ///
+    /// - Returns: false if the handler must give up, because ``seal()`` was called.
+    func waitForTurn(on channel: any Channel) async -> Bool {
+        await handlers.waitForTurn(of: NetworkAddress(channel.remoteAddress))
+        return !isSealed.load(ordering: .relaxed)
     }
 
     func end() { unanswered.subtract(1, ordering: .relaxed) }

@@ -43,6 +43,9 @@ struct GraphQLEndpoint: Sendable {
                     let replies = await rest.front(of: context).perform(
                         commands, as: principal, from: context.address, holding: heldBytes,
                         requestBytes: body.count + call.requestBytes, isClientGone: { !channel.isActive })
+                    guard await rest.gate.waitForTurn(on: channel) else {
+                        throw Refusal.internal("the node is stopping: the request may have been executed")
+                    }
                     for reply in replies { heldBytes += reply.resultBytes }
                     call.addReplies(replies)
                 }

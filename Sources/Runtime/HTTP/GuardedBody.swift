@@ -10,23 +10,20 @@ import NIOCore
 struct GuardedBody: AsyncSequence, Sendable {
     typealias Element = ByteBuffer
 
-    /// A larger body needs a turn of its own for parsing, because reading it may have ended the handler's first turn.
-    private static let smallBytes = 512
-
     let body: RequestBody
     let memory: HandlerGuard
-    let handlers: HandlerQueue
+    let gate: FrontGate
     let channel: any Channel
 
     func makeAsyncIterator() -> AsyncIterator {
-        AsyncIterator(parts: body.makeAsyncIterator(), memory: memory, handlers: handlers, channel: channel)
+        AsyncIterator(parts: body.makeAsyncIterator(), memory: memory, gate: gate, channel: channel)
     }
 
     /// Counts the bytes of the body while a route reads them.
     struct AsyncIterator: AsyncIteratorProtocol {
         var parts: RequestBody.AsyncIterator
         let memory: HandlerGuard
-        let handlers: HandlerQueue
+        let gate: FrontGate
         let channel: any Channel
         var byteCount = 0
 
@@ -35,9 +32,8 @@ struct GuardedBody: AsyncSequence, Sendable {
                 byteCount += part.readableBytes
                 return part
             }
-            if byteCount > GuardedBody.smallBytes {
-                await handlers.waitForTurn(of: NetworkAddress(channel.remoteAddress))
-            }
+            // A client can delay its body until the handler's first turn is over. Even a tiny body can be costly.
+            guard await gate.waitForTurn(on: channel) else { throw Refusal.draining }
             guard memory.allowsParsing(byteCount, isConnected: channel.isActive) else {
                 throw Refusal.unavailable("the node is short of memory: try again, or send less data")
             }

@@ -16,7 +16,6 @@ struct HTTPServing: Sendable {
     let gate: FrontGate
     let admission: AdmissionControl
     let logger: Logger
-    private let handlers = HandlerQueue()
 
     /// Creates Hummingbird's HTTP/1 channel with all routes.
     func takeover() -> HTTPTakeover {
@@ -40,8 +39,8 @@ struct HTTPServing: Sendable {
             responder: { request, writer, channel in
                 // A proxy can reuse an admin's connection for another client.
                 if let stream = channel as? HTTPStream { stream.isSendingBackup = false }
-                // Wait before asking the gate, so that a stopping node need not work off the backlog.
-                if !request.isSmallProbe { await handlers.waitForTurn(of: NetworkAddress(channel.remoteAddress)) }
+                // Admit the request only after the wait, so that a stopping node need not work off the backlog.
+                if !request.isSmallProbe { _ = await gate.waitForTurn(on: channel) }
                 let isOpen = gate.admitRequest()
                 var refusal: Refusal? = isOpen ? nil : .draining
                 var client: NetworkAddress?
@@ -85,7 +84,7 @@ struct HTTPServing: Sendable {
             if head.method == .head { head.method = .get }
             // The check of the login cookie needs the scheme. See `RESTEndpoint.credentials(of:)`.
             head.scheme = (context.channel as? HTTPStream)?.isSecure == true ? "https" : "http"
-            let body = GuardedBody(body: request.body, memory: memory, handlers: handlers, channel: context.channel)
+            let body = GuardedBody(body: request.body, memory: memory, gate: gate, channel: context.channel)
             let asked = Request(head: head, body: RequestBody(asyncSequence: body))
             let response = try await responder.respond(to: asked, context: context)
             if let refusal = refusalIfUnaffordable(response, to: asked) { return refusal }
@@ -164,6 +163,8 @@ struct HTTPServing: Sendable {
         if isSecure { response.headers[.strictTransportSecurity] = "max-age=31536000" }
         guard let origin = request.headers[.origin] else { return }
         response.headers[.vary] = response.headers[.vary].map { "\($0), Origin" } ?? "Origin"
+        // This code can run outside a turn, so it must be cheap. No real host name has more than 253 bytes.
+        guard origin.utf8.count + (request.head.authority?.utf8.count ?? 0) <= 600 else { return }
         guard authentication.value.allows(origin: origin, host: request.head.authority) else { return }
         response.headers[.accessControlAllowOrigin] = origin
         response.headers[.accessControlAllowMethods] = "GET, POST, PUT, DELETE"
