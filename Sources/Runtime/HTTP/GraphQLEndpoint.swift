@@ -40,12 +40,14 @@ struct GraphQLEndpoint: Sendable {
                 switch call.advance() {
                 case .done(let response): return .content(.ok, response, type: type)
                 case .needs(let commands):
-                    let replies = await rest.front(of: context).perform(
+                    var replies = await rest.front(of: context).perform(
                         commands, as: principal, from: context.address, holding: heldBytes,
                         requestBytes: body.count + call.requestBytes, isClientGone: { !channel.isActive })
                     guard await rest.gate.waitForTurn(on: channel) else {
                         throw Refusal.internal("the node is stopping: the request may have been executed")
                     }
+                    // The memory may have filled up during the wait.
+                    replies = HandlerGuard(limit: rest.settings.memoryLimit).limiting(replies)
                     for reply in replies { heldBytes += reply.resultBytes }
                     call.addReplies(replies)
                 }
