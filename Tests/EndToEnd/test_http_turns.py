@@ -15,21 +15,27 @@ fragment T on __Type { a: fields {...F} b: fields {...F} }
 fragment F on __Field { a: name b: name c: name d: name e: name f: name g: name h: name }"""
 
 
-def test_a_health_probe_overtakes_costly_requests_whose_bodies_arrive_late():
+def queue_costly_requests(node, stack):
+    """Sends the heads of 400 requests, and then all their bodies. Returns their connections."""
     body = json.dumps({"query": COSTLY}).encode()
+    fields = f"Host: {node.front}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+    clients = [stack.enter_context(connection(node)) for _ in range(400)]
+    for client in clients:
+        client.sendall(f"POST /graphql HTTP/1.1\r\n{fields}\r\n".encode())
+    node.get("/api/v1/topics")  # waits behind the handlers of the heads
+    # With many cores, the node could finish the backlog before the test goes on.
+    for thread in os.listdir(f"/proc/{node.process.pid}/task"):
+        with suppress(ProcessLookupError):
+            os.sched_setaffinity(int(thread), {min(os.sched_getaffinity(0))})
+    for client in clients:
+        client.sendall(body)
+    return clients
+
+
+def test_a_health_probe_overtakes_costly_requests_whose_bodies_arrive_late():
     with Cluster(1) as cluster, ExitStack() as stack:
         node = cluster[0]
-        fields = f"Host: {node.front}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
-        clients = [stack.enter_context(connection(node)) for _ in range(400)]
-        for client in clients:
-            client.sendall(f"POST /graphql HTTP/1.1\r\n{fields}\r\n".encode())
-        node.get("/api/v1/topics")  # waits behind the handlers of the heads
-        # With many cores, the node could finish the backlog before the probe is sent.
-        for thread in os.listdir(f"/proc/{node.process.pid}/task"):
-            with suppress(ProcessLookupError):
-                os.sched_setaffinity(int(thread), {min(os.sched_getaffinity(0))})
-        for client in clients:
-            client.sendall(body)
+        clients = queue_costly_requests(node, stack)
 
         def probe():
             # The first probe can pass the bodies before they reach the pool.
@@ -43,3 +49,19 @@ def test_a_health_probe_overtakes_costly_requests_whose_bodies_arrive_late():
         waited = cpu_seconds(node, probe)
         overtaken = cpu_seconds(node, await_responses)
         assert overtaken > waited / 4
+
+
+def test_clients_that_leave_the_queue_do_not_strand_the_others():
+    with Cluster(1) as cluster, ExitStack() as stack:
+        clients = queue_costly_requests(cluster[0], stack)
+        for client in clients[::2]:
+            client.close()
+        for client in clients[1::2]:
+            assert client.recv(12) == b"HTTP/1.1 200"
+
+
+def test_a_node_stops_cleanly_while_requests_wait_for_their_turns():
+    with Cluster(1) as cluster, ExitStack() as stack:
+        for client in queue_costly_requests(cluster[0], stack)[::2]:
+            client.close()
+        assert cluster[0].stop() == 0
