@@ -10,13 +10,8 @@ import Synchronization
 package final class HandlerQueue: Sendable {
     private typealias Handler = CheckedContinuation<Void, Never>
 
-    /// How many handlers may run before the other tasks in the pool get a chance.
-    private static let turnsPerRound = 8
-
     private struct State {
-        var waiting = RoundRobin<NetworkAddress?, Handler>()
-        /// How many handlers may still run without waiting. This saves most requests a suspension.
-        var freeTurns = HandlerQueue.turnsPerRound
+        var rounds = HandlerRounds<Handler>()
         /// Whether a task is in ``runRounds()``.
         var isRunning = false
     }
@@ -25,23 +20,22 @@ package final class HandlerQueue: Sendable {
 
     package init() {}
 
-    /// Returns when it is the caller's turn. The addresses of one IPv6 /64 network share their turns.
+    /// Returns when it is the caller's turn.
     package func waitForTurn(of address: NetworkAddress?) async {
-        if takeFreeTurn() { return }
-        await withCheckedContinuation { (handler: Handler) in
-            let wasRunning = state.withLock { state in
-                state.waiting.append(handler, from: address?.subscriber)
-                return exchange(&state.isRunning, with: true)
-            }
-            if !wasRunning { Task { await self.runRounds() } }
+        if state.withLock({ $0.rounds.useFreeTurn(at: .now) }) { return }
+        await waitForRound { rounds, handler in rounds.append(handler, from: address) }
+        while !state.withLock({ $0.rounds.useTurn(at: .now) }) {
+            await waitForRound { rounds, handler in rounds.appendLate(handler) }
         }
     }
 
-    private func takeFreeTurn() -> Bool {
-        state.withLock { state in
-            guard state.freeTurns > 0 else { return false }
-            state.freeTurns -= 1
-            return true
+    private func waitForRound(_ enqueue: @Sendable (inout HandlerRounds<Handler>, Handler) -> Void) async {
+        await withCheckedContinuation { (handler: Handler) in
+            let wasRunning = state.withLock { state in
+                enqueue(&state.rounds, handler)
+                return exchange(&state.isRunning, with: true)
+            }
+            if !wasRunning { Task { await self.runRounds() } }
         }
     }
 
@@ -50,17 +44,15 @@ package final class HandlerQueue: Sendable {
             let (handlers, hasMore) = nextRound()
             for handler in handlers { handler.resume() }
             guard hasMore else { return }
-            // Line up behind these handlers. This task continues once they have all started and a thread is free.
+            // Line up behind these handlers. This task continues once they have all woken up and a thread is free.
             await Task.yield()
         }
     }
 
     private func nextRound() -> (handlers: [Handler], hasMore: Bool) {
         state.withLock { state in
-            var handlers: [Handler] = []
-            while handlers.count < Self.turnsPerRound, let next = state.waiting.next() { handlers.append(next) }
-            state.freeTurns = Self.turnsPerRound - handlers.count
-            state.isRunning = !state.waiting.isEmpty
+            let handlers = state.rounds.beginRound()
+            state.isRunning = state.rounds.hasWaitingHandlers
             return (handlers, state.isRunning)
         }
     }
