@@ -118,12 +118,12 @@ class Proxy:
         except OSError:
             return False
 
-    def ask(self, method, path, body=None, token=None, source="127.0.0.1"):
+    def ask(self, method, path, body=None, token=None, source="127.0.0.1", headers=None):
         """Sends an HTTPS request on a new connection. Returns the status, and the parsed JSON or None."""
         client = http.client.HTTPSConnection(
             "127.0.0.1", self.port, timeout=LIMIT, context=self.authority.context(), source_address=(source, 0)
         )
-        headers = {"Host": "roost.example"} | ({"Authorization": f"Bearer {token}"} if token else {})
+        headers = {"Host": "roost.example"} | ({"Authorization": f"Bearer {token}"} if token else {}) | (headers or {})
         try:
             client.request(method, path, None if body is None else json.dumps(body), headers)
             answer = client.getresponse()
@@ -328,6 +328,15 @@ def test_wrong_passwords_slow_down_only_the_client_that_sends_them(proxy):
     else:
         pytest.fail("no login was answered with 429")
     assert proxy.log_in("ann", PASSWORD, "127.0.2.1", one_node)[0] == 200
+
+
+def test_requests_that_fail_in_the_proxy_do_not_take_nodes_out_of_service(proxy, nodes):
+    # Nodes echo this origin, which makes the head of their response too large for nginx.
+    host = "a" * 5_000
+    for _ in range(5):
+        for _ in nodes:
+            proxy.ask("GET", "/events?topic=news/a", headers={"Host": host, "Origin": f"https://{host}"})
+        assert proxy.ask("GET", "/api/v1/topics", token=token("bob", roles=["reader"]))[0] == 200
 
 
 def test_requests_succeed_while_nodes_are_drained_killed_and_restarted(proxy, nodes):
