@@ -284,6 +284,28 @@ def test_a_topic_can_be_deleted_on_a_full_disk_even_after_a_restart(topic, small
     check_reads(node, lasting, writer.acked)
 
 
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_a_deletion_on_another_node_frees_a_full_disk(topic, restarts):
+    cluster = Cluster(2)
+    healthy, full = cluster
+    lasting = f"{topic}/lasting"
+    with small_data_directory(full), cluster:
+        for name in (topic, lasting):
+            assert healthy.call("POST", "/api/v1/topics", {"name": name})[0] == 201
+        cluster.await_equal_vectors()
+        fill(full, topic)
+        writer = Writer(healthy, lasting)
+        writer.publish_many(20)
+        if restarts:
+            full.kill()
+        assert healthy.call("DELETE", f"/api/v1/topics/{topic}")[0] == 200
+        if restarts:
+            full.start()
+        eventually("the full node recovers", lambda: full.call("GET", "/readyz")[0] == 200)
+        cluster.await_equal_vectors()
+        check_reads(full, lasting, writer.acked)
+
+
 def test_a_starting_node_answers_probes_and_can_be_stopped(library):
     cluster = Cluster(1)
     disk = Disk(cluster[0], cluster.folder, library)

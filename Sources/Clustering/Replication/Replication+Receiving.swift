@@ -21,7 +21,8 @@ extension Replication {
         lanes[index].heard(frame, at: turn.now)
         let delay = frame.hasOnlyDiskMessages ? (bytes.count, turn.now + settings.acknowledgementDelay) : nil
         if frame.sequence == 0 {
-            applyItems(frame.items, on: index, in: &turn)
+            let items = RecentDeletions.applicableItems(frame.items, ledger: turn.ledger)
+            applyItems(items, on: index, in: &turn)
         } else if lanes[index].inbound.accept(frame.sequence, delay: delay) {
             let (sequence, early) = applyItems(frame.items, on: index, in: &turn)
             lanes[index].inbound.awaitSync(of: sequence, early: early)

@@ -48,6 +48,17 @@ extension Replication {
         } else if isPulseDue {
             sendUnsequenced([pulse], on: index, in: &turn)
         }
+        if isPulseDue, !lanes[index].isWritable { sendDeletions(on: index, in: &turn) }
+    }
+
+    /// Helps a peer whose disk may be full to free some space. See ``RecentDeletions``.
+    private mutating func sendDeletions(on index: LaneIndex, in turn: inout ReplicationTurn) {
+        guard lanes[index].isReachable else { return }
+        let peerSynced = lanes[index].window.ownDurable
+        let copies = recentDeletions.nextCopies(
+            after: &lanes[index].deletionCursor, peerSynced: peerSynced, synced: syncedRecords.through,
+            ledger: turn.ledger)
+        for items in copies { sendUnsequenced(items, on: index, in: &turn) }
     }
 
     /// Replaces a connection that has been silent for too long. The old connection would recover slowly because of

@@ -12,6 +12,7 @@ package struct Replication {
     var syncedRecords: SyncedRecords
     /// The newest records that this node has written.
     private(set) var tail: RecordTail
+    private(set) var recentDeletions = RecentDeletions()
     var encodedRecords = EncodedRecords()
     private(set) var publishedTopics = PublishedTopics()
     /// Whether this node started as a cluster of one, and no peer has connected since. To save memory, such a node
@@ -206,6 +207,7 @@ package struct Replication {
                 continue
             }
             tail.append(batch[index])
+            if batch[index].changesTopic, !isStandalone { recentDeletions.note(batch[index]) }
             if !isStandalone { publishedTopics.published(batch[index].record) }
         }
         if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }

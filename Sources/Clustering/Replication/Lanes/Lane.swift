@@ -20,6 +20,8 @@ struct Lane {
     private(set) var backlog = SendBacklog()
     var reads = PeerReads()
     var corrections = TopicCorrections()
+    /// The cursor of ``RecentDeletions/nextCopies(after:peerSynced:synced:ledger:)``.
+    var deletionCursor: UInt64 = 0
     var told = AnnouncementProgress()
     /// The change of this node's subscription filters that is being sent.
     var ownInterest = InterestQueue()
