@@ -10,9 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from bystanders import MEBIBYTE, memory
 from cluster import Cluster, alive, eventually
 from live import Gone, Refused, live
 from test_cluster import subscribe_when_known
+from test_costly_requests import made_up_cursor
 from test_sql import ask
 
 SOURCE = Path(__file__).resolve().parent / "faults/disk.c"
@@ -304,6 +306,29 @@ def test_a_deletion_on_another_node_frees_a_full_disk(topic, restarts):
         eventually("the full node recovers", lambda: full.call("GET", "/readyz")[0] == 200)
         cluster.await_equal_vectors()
         check_reads(full, lasting, writer.acked)
+
+
+def test_reads_that_wait_for_a_full_disk_end_with_their_connections(topic, library):
+    cluster = Cluster(1)
+    node = cluster[0]
+    disk = Disk(node, cluster.folder, library)
+    with cluster, live(node) as patient:
+        patient.create(topic)
+        patient.publish(topic, "written", ack="stored")
+        disk.set_fault("full")
+        patient.publish(topic, "unwritten", ack="accepted")
+        eventually("the node reports the full disk", lambda: node.call("GET", "/readyz")[0] == 503)
+        patient.subscribe(topic, since="beginning")
+        assert patient.event()["data"] == "written"
+        before, cursor = memory(node), made_up_cursor(9_000)
+        for _ in range(100):
+            cursor.popitem()  # equal reads would share their memory
+            with live(node) as client:
+                client.subscribe(topic, since=cursor)
+                assert client.event()["data"] == "written"
+        eventually("the reads are freed", lambda: memory(node) - before < 32 * MEBIBYTE)
+        disk.set_fault("ok")
+        assert patient.event()["data"] == "unwritten"
 
 
 def test_a_starting_node_answers_probes_and_can_be_stopped(library):

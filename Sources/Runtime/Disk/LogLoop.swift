@@ -92,6 +92,7 @@ struct LogLoop: ~Copyable {
             startSyncIfDue(syncs)
             notifyDurable()
             checkSyncDuration()
+            reads.failCancelled(at: now)
             answerReads { mailbox.hasUrgentElement }
             if reads.hasParked != hadParked {
                 hadParked.toggle()
@@ -212,7 +213,7 @@ struct LogLoop: ~Copyable {
             if pending.isEmpty { pending = batch } else { pending += batch }
             if isStalled, batch.contains(where: \.record.makesRoom) { retryAt = .zero }
         case .skip(let run): log.skip(run)
-        case .read(let read, let reply): reads.add(.topic(read, reply))
+        case .read(let read, let reply, let cancellation): reads.add(.topic(read, reply, cancellation))
         case .survey(let read, let reply): surveys.append((read, reply))
         // Write the pending records first, so that the reply covers everything enqueued before the request.
         case .statistics(let topics, let reply):
@@ -350,7 +351,7 @@ struct LogLoop: ~Copyable {
             let start = clocks().monotonic
             switch read {
             case .journal(let scan, let reply, let buffer): answer(scan, from: buffer, reply)
-            case .topic(let topic, let reply): answer(topic, reply)
+            case .topic(let topic, let reply, let cancellation): answer(topic, cancellation: cancellation, reply)
             }
             let end = clocks().monotonic
             reads.charge(end - start, to: read.readClass)
@@ -377,7 +378,8 @@ struct LogLoop: ~Copyable {
     ///   either moved or damaged. A retry reads on the log thread, where nothing can move the message during the read.
     ///   So if the retry fails too, the message is damaged.
     private mutating func answer(
-        _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
+        _ read: TopicRead, isRetry: Bool = false, cancellation: ReadCancellation? = nil,
+        _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {
         let possible = limitedToWritten(read)
         do {
@@ -389,7 +391,7 @@ struct LogLoop: ~Copyable {
                 page = try ticket.perform(on: log.storage)
             }
             if let page { return reply(.success(page)) }
-            reads.park(.topic(read, reply), until: log.isAhead(possible) ? .appended : .repaired)
+            reads.park(.topic(read, reply, cancellation), until: log.isAhead(possible) ? .appended : .repaired)
         } catch {
             reply(.failure(error))
         }

@@ -189,8 +189,11 @@ package final class LogThread: Sendable {
 
     /// Reads messages from a topic. If the requested records are still queued for writing, the log thread appends them
     /// before it reads. `reply` is called on the log thread.
-    package func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, StorageError>) -> Void) {
-        mailbox.put(.read(read, reply))
+    package func read(
+        _ read: TopicRead, cancellation: ReadCancellation? = nil,
+        reply: @escaping @Sendable (Result<TopicPage, StorageError>) -> Void
+    ) {
+        mailbox.put(.read(read, reply, cancellation))
     }
 
     /// Finds out where messages are stored on disk. The survey starts once the log has all records up to the sequence
@@ -252,7 +255,7 @@ package final class LogThread: Sendable {
 enum LogCommand: Sendable {
     case append([Sequenced])
     indirect case skip(AbsentRange)
-    indirect case read(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)
+    indirect case read(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void, ReadCancellation?)
     indirect case survey(SurveyRead, @Sendable (SurveyPage?) -> Void)
     case statistics([TopicDefinition], @Sendable ([TopicStatistics]) -> Void)
     indirect case scan(JournalRead, @Sendable (Result<JournalChunk, StorageError>) -> Void)

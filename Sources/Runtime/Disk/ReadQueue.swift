@@ -8,24 +8,25 @@ import Model
 /// ``ReadClass`` start in order. The classes get equal shares of the thread's time, so none can starve another.
 ///
 /// The queue needs no size limit, because its sources are limited. Each event loop caps the reads of its clients
-/// (``ServiceQueues``), and each peer connection has only a few reads in progress.
+/// (``ServiceQueues``), and each peer connection has only a few reads in progress. Reads that wait for a
+/// full disk are exempt from the cap, but end with their sessions (``ReadCancellation``).
 struct ReadQueue {
     typealias Reply<Value> = @Sendable (Result<Value, StorageError>) -> Void
 
     enum Read {
-        case topic(TopicRead, Reply<TopicPage>)
+        case topic(TopicRead, Reply<TopicPage>, ReadCancellation?)
         case journal(JournalRead, Reply<JournalChunk>, ScanBuffer? = nil)
 
         var readClass: ReadClass {
             switch self {
-            case .topic(let read, _): ReadClass(of: read)
+            case .topic(let read, _, _): ReadClass(of: read)
             case .journal: .replication
             }
         }
 
         fileprivate func fail(_ error: StorageError) {
             switch self {
-            case .topic(_, let reply): reply(.failure(error))
+            case .topic(_, let reply, _): reply(.failure(error))
             case .journal(_, let reply, _): reply(.failure(error))
             }
         }
@@ -58,6 +59,7 @@ struct ReadQueue {
     private var untilRepaired: [Read] = []
     /// The log's state at the last attempt to answer the waiting reads. They are retried only when this state changes.
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
+    private var nextCancellationCheck = MonotonicTime.zero
 
     /// The maximum number of reads of one class in flight. Further reads wait, which bounds the memory that reads use.
     private static let inFlightLimit = 16
@@ -122,6 +124,19 @@ struct ReadQueue {
             untilRepaired = []
         }
         triedState = (appended, repaired, isStalled)
+    }
+
+    /// Fails the cancelled reads that wait for records. Looks for them at most once a second.
+    mutating func failCancelled(at now: MonotonicTime) {
+        guard now >= nextCancellationCheck else { return }
+        nextCancellationCheck = now + .seconds(1)
+        for read in exchange(&untilAppended, with: []) {
+            if case .topic(_, _, let cancellation?) = read, cancellation.isCancelled {
+                read.fail(.failed("the read was cancelled"))
+            } else {
+                untilAppended.append(read)
+            }
+        }
     }
 
     /// Fails all reads with an error.

@@ -664,7 +664,7 @@ package final class FrontLoop {
         pingRound = (pingRound + 1) % Self.pingRounds
         // Clear the cache regularly, so that an idle loop does not keep large messages in memory.
         encoder.clearBodyCache()
-        if services.hasParkedReads { reads.releaseSlowReads() }
+        if services.hasParkedReads { reads.releaseSlowReads(on: self) }
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()
         let now = settings.clock().monotonic

@@ -14,8 +14,11 @@ extension Engine: NodeServices {
 
     package func replicasAreAwaited() { control.wakeForPendingSync() }
 
-    package func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void) {
-        log.read(read) { result in
+    package func read(
+        _ read: TopicRead, cancellation: ReadCancellation?,
+        reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void
+    ) {
+        log.read(read, cancellation: cancellation) { result in
             reply(result.mapError { .internal("this node's log could not be read: \($0)") })
         }
     }

@@ -14,7 +14,9 @@ package protocol NodeServices: Sendable {
     func replicasAreAwaited()
 
     /// Reads from the log.
-    func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void)
+    func read(
+        _ read: TopicRead, cancellation: ReadCancellation?,
+        reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void)
 
     /// Whether any read of the log waits for a repair, or for records to be written.
     var hasParkedReads: Bool { get }

@@ -214,6 +214,24 @@ struct LogThreadTests {
         }
     }
 
+    @Test("fails a waiting read that is cancelled, and keeps the others")
+    func cancellation() throws {
+        var author = Author()
+        let thread = try thread()
+        let replies = DiskMailbox<Result<TopicPage, StorageError>>()
+        let mode = TopicRead.Mode.following(cursor: Cursor(), after: 0, through: 2)
+        let read = TopicRead(topic: .news, generation: 1, mode: mode, messageLimit: 10, byteLimit: 1_000)
+        let cancellations = [ReadCancellation(), ReadCancellation()]
+        for cancellation in cancellations { thread.read(read, cancellation: cancellation) { replies.put($0) } }
+        cancellations[1].cancel()
+        #expect(throws: StorageError.failed("the read was cancelled")) {
+            try replies.drain(until: LinkClock.now() + testTimeout).first?.get()
+        }
+        thread.append([author.creation(), author.message()])
+        #expect(try replies.drain(until: LinkClock.now() + testTimeout).first?.get().sequences == [2])
+        thread.close()
+    }
+
     @Test("writes new records before it answers the next read")
     func readsTakeTurns() throws {
         var author = Author()

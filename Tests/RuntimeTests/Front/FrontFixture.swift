@@ -157,7 +157,10 @@ final class LoneNode: NodeServices {
 
     func replicasAreAwaited() {}
 
-    func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void) {
+    func read(
+        _ read: TopicRead, cancellation: ReadCancellation?,
+        reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void
+    ) {
         guard read.topic.text == "slow" else { return reply(.failure(.notSupported("no log here"))) }
         slowReads.withLock { $0.count += 1 }
     }

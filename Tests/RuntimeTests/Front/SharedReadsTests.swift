@@ -43,6 +43,27 @@ struct SharedReadsTests {
         #expect(isJoined)
     }
 
+    @Test("go on for the other readers if the first one leaves")
+    mutating func firstReaderLeaves() throws {
+        _ = try [join(1, "a"), join(2, "a")]
+        let removed = reads.removeReaders { $0.rawValue == 1 }
+        let isCancelled = reads.cancellation(of: ReadID(rawValue: 1))?.isCancelled
+        let readers = try end(1, "a")
+        #expect(removed == [ReadID(rawValue: 1)])
+        #expect(isCancelled == false)
+        #expect(readers == [2])
+    }
+
+    @Test("are cancelled when their last reader leaves, and then take no new readers")
+    mutating func allReadersLeave() throws {
+        _ = try [join(1, "a"), join(2, "a")]
+        _ = reads.removeReaders { _ in true }
+        let isCancelled = reads.cancellation(of: ReadID(rawValue: 1))?.isCancelled
+        let (isJoined, readers) = (try join(3, "a"), try end(1, "a"))
+        #expect(isCancelled == true)
+        #expect(!isJoined && readers.isEmpty)
+    }
+
     @Test("never include a read of the newest messages")
     mutating func history() throws {
         let newest = TopicRead.Mode.history(since: nil, until: nil)

@@ -33,13 +33,19 @@ final class LoopReads {
     /// job that is not tied to a session starts at once.
     private func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, on loop: FrontLoop, start: @escaping () -> Void) {
         let shard = loop.shard
-        if shard.isAbandoned(id) { return shard.cancelRead(id) }
+        if Self.isAbandoned(id, on: loop) { return shard.cancelRead(id) }
         guard let connection = shard.connection(awaiting: id) else { return start() }
-        guard loop.sessions.owner(of: connection) != nil else { return shard.cancelRead(id) }
         let job = ServiceQueues.Job(
             id, of: owner(of: id, on: loop), isForConsumer: shard.isForConsumer(id), start: start)
         let replaced = jobs.add(job, as: kind, of: connection, root: shard.root(of: connection))
         if let replaced { shard.cancelRead(replaced) }
+    }
+
+    /// Whether a read is for a session that has closed, or for a consumer that no longer needs it.
+    private static func isAbandoned(_ id: ReadID, on loop: FrontLoop) -> Bool {
+        if loop.shard.isAbandoned(id) { return true }
+        guard let connection = loop.shard.connection(awaiting: id) else { return false }
+        return loop.sessions.owner(of: connection) == nil
     }
 
     /// The user who waits for a read. All reads without a session count as one user.
@@ -53,8 +59,16 @@ final class LoopReads {
         for id in jobs.removeWaiting(of: connection) { loop.shard.cancelRead(id) }
     }
 
-    /// See ``ServiceQueues/releaseSlowReads()``.
-    func releaseSlowReads() { jobs.releaseSlowReads() }
+    /// Cancels the running reads that nobody waits for, and lets new reads pass the slow ones. See
+    /// ``ServiceQueues/releaseSlowReads()``.
+    func releaseSlowReads(on loop: FrontLoop) {
+        let abandoned = sharedReads.removeReaders { Self.isAbandoned($0, on: loop) }
+        for id in abandoned {
+            loop.shard.cancelRead(id)
+            jobs.readCancelled(id)
+        }
+        jobs.releaseSlowReads()
+    }
 
     // MARK: Messages
 
@@ -68,7 +82,8 @@ final class LoopReads {
     /// Sends a read to the log, unless an equal read is in progress.
     private func startRead(_ id: ReadID, _ read: TopicRead, on loop: FrontLoop) {
         guard !sharedReads.join(id, read) else { return }
-        loop.services.read(read) { [port = loop.port, topic = read.topic] result in
+        let cancellation = sharedReads.cancellation(of: id)
+        loop.services.read(read, cancellation: cancellation) { [port = loop.port, topic = read.topic] result in
             port.run { loop in
                 let ids = loop.reads.sharedReads.end(id, of: topic)
                 for id in ids {

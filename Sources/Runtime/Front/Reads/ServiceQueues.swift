@@ -82,6 +82,12 @@ package struct ServiceQueues {
         }
     }
 
+    /// Records that a running log read will not return a page, and starts the next one.
+    mutating func readCancelled(_ id: ReadID) {
+        extraReads[id] = nil
+        logReads.jobEnded(id)
+    }
+
     /// Call this when a page has been read from the log. It counts as waiting until ``pageProcessed(_:of:bytes:)`` is
     /// called. While too many bytes are waiting, only extra reads start.
     package mutating func pageArrived(for owner: QuotaOwner, bytes: Int) {

@@ -8,8 +8,15 @@ import Model
 package struct SharedReads {
     /// For each topic, the newest read in progress.
     private var newest: [TopicName: (id: ReadID, read: TopicRead)] = [:]
-    /// Maps each running read to the identical reads that were requested later and will share its result.
-    private var joined: [ReadID: [ReadID]] = [:]
+    /// The reads in progress that can be shared.
+    private var runs: [ReadID: Run] = [:]
+
+    private struct Run {
+        let topic: TopicName
+        /// The reads that get the result, in order of arrival.
+        var readers: [ReadID]
+        let cancellation = ReadCancellation()
+    }
 
     package init() {}
 
@@ -22,15 +29,34 @@ package struct SharedReads {
         guard case .following = read.mode else { return false }
         guard let running = newest[read.topic], running.read == read else {
             newest[read.topic] = (id, read)
+            runs[id] = Run(topic: read.topic, readers: [id])
             return false
         }
-        joined[running.id, default: []].append(id)
+        runs[running.id]?.readers.append(id)
         return true
     }
 
-    /// Call this when the log has answered a read. Returns all reads that get this answer, starting with `id`.
+    /// What to pass to the log along with a read. It is nil if the read is not in the mode `following`, the only one
+    /// that waits for a full disk.
+    package func cancellation(of id: ReadID) -> ReadCancellation? { runs[id]?.cancellation }
+
+    /// Removes and returns the readers that no longer need a result. Cancels each read that has no reader left.
+    package mutating func removeReaders(where isAbandoned: (ReadID) -> Bool) -> [ReadID] {
+        var removed: [ReadID] = []
+        for (id, run) in runs where run.readers.contains(where: isAbandoned) {
+            removed += run.readers.filter(isAbandoned)
+            let remaining = run.readers.filter { !isAbandoned($0) }
+            runs[id]?.readers = remaining
+            guard remaining.isEmpty else { continue }
+            run.cancellation.cancel()
+            if newest[run.topic]?.id == id { newest[run.topic] = nil }
+        }
+        return removed
+    }
+
+    /// Call this when the log has answered a read. Returns all reads that get this answer, in order of arrival.
     package mutating func end(_ id: ReadID, of topic: TopicName) -> [ReadID] {
         if newest[topic]?.id == id { newest[topic] = nil }
-        return [id] + (joined.removeValue(forKey: id) ?? [])
+        return runs.removeValue(forKey: id)?.readers ?? [id]
     }
 }
