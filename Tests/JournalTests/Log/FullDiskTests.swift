@@ -78,6 +78,27 @@ struct FullDiskTests {
         #expect(try Log.open(storage, settings: settings()).recovered.registry.entries[.news]?.ended == 1)
     }
 
+    @Test("does not rewrite a tiny segment again and again", arguments: [1, 100, 200])
+    mutating func tinySegment(payloadSize: Int) throws {
+        let junk = try TopicName("junk")
+        var log = try Log.open(storage, settings: settings()).log
+        try log.store([author.creation(), author.creation(junk)])
+        for _ in 0..<50 { try log.store([author.message(topic: junk)]) }
+        try log.store([author.message(payload: String(repeating: "1", count: payloadSize))])
+        for _ in 0..<50 { try log.store([author.message(topic: junk)]) }
+        try log.store([author.destruction(junk)])
+        #expect(try log.compact(at: .at(2_000)).rewritten == 1)
+        // Large messages leave too little overhead for a rewrite to free.
+        storage.capacity = storage.size + 20_000
+        let large = String(repeating: "1", count: 1_500)
+        for _ in 0..<100 where !log.isShortOfSpace {
+            do { try log.store([author.message(payload: large)]) } catch StorageError.full {}
+        }
+        for _ in 0..<5 { _ = try log.compact(at: .at(2_000)) }
+        #expect(log.isShortOfSpace)
+        #expect(try log.compact(at: .at(2_000)).rewritten == 0)
+    }
+
     @Test("lets a node start several times", arguments: [0, 8_192])
     mutating func start(reserve: Int) throws {
         var random = RandomSource(seed: 1)

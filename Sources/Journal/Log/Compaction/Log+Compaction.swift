@@ -191,7 +191,11 @@ extension Log {
     /// Whether rewriting the segment would free enough space to be worthwhile. When the disk is full, freeing 10% of
     /// the segment is enough.
     private func isSparse(_ segment: Segment) -> Bool {
-        let kept = Double(segment.liveBytes + segment.systemBytes + SegmentFormat.headerSize)
+        // Count every byte of the new file. Otherwise a tiny segment would stay sparse after its rewrite. On a full
+        // disk, it would then be chosen for ever, instead of the segments that free space.
+        let recordBytes = segment.liveBytes + segment.systemBytes
+        let batchCount = recordBytes / Segment.markInterval + 1
+        let kept = Double(SegmentFormat.headerSize + batchCount * SegmentFormat.batchHeaderSize + recordBytes)
         let share = reserve.isShortOfSpace ? min(settings.rewriteShare, 0.1) : settings.rewriteShare
         return segment.liveBytes > 0 && kept <= Double(segment.size) * (1 - share)
     }
