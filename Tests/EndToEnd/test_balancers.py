@@ -278,6 +278,7 @@ def test_users_can_do_only_what_their_roles_allow(proxy, nodes):
     assert proxy.ask("GET", "/")[0] == 200
     for path in ("/metrics", "/metrics/", "//metrics", "/metrics//?a"):
         assert proxy.ask("GET", path)[0] == 404, path
+    assert proxy.ask("GET", "*://x/metrics")[0] == 400
     assert proxy.ask("GET", "/api/v1/topics")[0] == 401
 
     ann, bob = (proxy.log_in(name)[1]["data"]["token"] for name in ("ann", "bob"))
