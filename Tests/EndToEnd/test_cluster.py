@@ -166,13 +166,13 @@ def test_a_node_with_a_different_cluster_key_cannot_join(three, tmp_path):
     key.chmod(0o600)
     stranger = Node("stranger", tmp_path, "--cluster-key-file", str(key), "--join", three[0].gossip)
     before = three[0].metric("roost_gossip_packets_refused_total")
-    stranger.start()
+    stranger.launch()
     try:
         eventually(
             "the refused packets are counted",
             lambda: three[0].metric("roost_gossip_packets_refused_total") > before,
         )
-        assert alive(stranger) == ["stranger"]
+        assert stranger.call("GET", "/readyz")[0] == 503
         for node in three:
             assert "stranger" not in json.dumps(node.get("/api/v1/cluster"))
     finally:

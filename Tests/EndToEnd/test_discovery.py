@@ -44,13 +44,12 @@ def test_nodes_find_each_other_by_one_dns_name(tmp_path):
         for node in nodes:
             node.launch()
         for node in nodes:
-            node.await_ready()
-        for node in nodes:
             eventually("it logs that no node answers", lambda node=node: "no other node has answered" in node.tail())
         # The name is added only now. It resolves to all nodes, including the one that asks.
         with hosts.open("a") as file:
             file.writelines(f"{host} roost.test\n" for host in names)
         for node in nodes:
+            node.await_ready()
             eventually("every node sees three", lambda node=node: len(alive(node)) == 3)
     finally:
         for node in nodes:
@@ -66,7 +65,7 @@ def test_both_sides_log_a_wrong_cluster_key_or_name(tmp_path, wrong):
         flags = [str(other)] if wrong == "key" else [str(cluster.key), "--cluster", "other"]
         stranger = Node("stranger", tmp_path, "--cluster-key-file", *flags, "--join", cluster[0].gossip)
         try:
-            stranger.start()
+            stranger.launch()
             eventually("it logs that no node answers", lambda: "no other node has answered" in stranger.tail())
             refusal = eventually(
                 "the cluster logs the refused node",
@@ -85,7 +84,7 @@ def test_an_unreachable_bus_port_is_logged(tmp_path):
         deaf.gossip = f"0.0.0.0:{port}"
         deaf.flags += ["--advertise", "127.0.0.2"]
         try:
-            deaf.start()
+            deaf.launch()
             eventually("the others consider it alive", lambda: "deaf" in alive(cluster[0]))
             member = next(each for each in cluster[0].get("/api/v1/cluster")["members"] if each["name"] == "deaf")
             assert not member["connected"] and member["lag"] is None

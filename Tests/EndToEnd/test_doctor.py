@@ -109,7 +109,7 @@ def test_a_node_with_a_different_cluster_key_is_reported(three, tmp_path):
     key.write_text(secrets.token_hex(32))
     key.chmod(0o600)
     stranger = Node("stranger", tmp_path, "--cluster-key-file", str(key), "--join", three[1].gossip)
-    stranger.start()
+    stranger.launch()
     try:
         eventually("the stranger is refused", lambda: three[1].metric("roost_gossip_packets_refused_total"))
         code, findings = doctor(tmp_path, "--url", f"http://{three[0].front}")

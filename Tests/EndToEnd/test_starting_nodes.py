@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import socket
 import time
 
 import pytest
@@ -23,6 +24,10 @@ def cluster(tmp_path):
 def first_status(node, *request):
     """Launches a node, and repeats a request of Eve until the node serves it."""
     node.launch()
+    return status_when_served(node, *request)
+
+
+def status_when_served(node, *request):
     deadline = time.monotonic() + LIMIT
     while time.monotonic() < deadline:
         try:
@@ -153,3 +158,36 @@ def test_a_starting_node_shows_no_row_that_was_deleted_before(cluster, connect_c
     ann.publish("table", None, key="deleted", ack="stored")
     assert first_status(starting, "GET", "/api/v1/tables/table/deleted") == 404
     assert starting.call("GET", "/api/v1/tables/table/99", token=EVE)[0] == 200
+
+
+def test_an_empty_node_serves_no_clients_until_it_has_reached_its_cluster(cluster, connect_client):
+    holder, empty = cluster
+    empty.stop()
+    shutil.rmtree(empty.data)
+    ann = connect_client(holder, ANN)
+    fill_registry(ann)
+    ann.create("vault")
+    holder.stop()
+    creation = ("POST", "/api/v1/topics", {"name": "vault"})
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(cluster.folder / "notify"))
+        systemd.settimeout(LIMIT)
+        empty.environment = empty.environment | {"NOTIFY_SOCKET": systemd.getsockname()}
+        for is_restart in (False, True):
+            if is_restart:
+                assert empty.stop() == 0
+                # A node that is stopped during its start reports once more.
+                assert systemd.recv(100) == b"READY=1"
+            empty.launch()
+            assert systemd.recv(100) == b"READY=1", "`systemctl start` returns"
+            assert empty.call(*creation, EVE)[0] == 503
+            assert [empty.call("GET", path)[0] for path in ("/healthz", "/readyz")] == [200, 503]
+        holder.launch()
+        assert status_when_served(empty, *creation) == 409
+
+
+def test_a_member_that_restarts_alone_accepts_new_topics(cluster):
+    for node in cluster:
+        node.stop()
+    cluster[0].start()
+    assert cluster[0].call("POST", "/api/v1/topics", {"name": "new"}, EVE)[0] == 201

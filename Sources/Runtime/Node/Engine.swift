@@ -168,7 +168,13 @@ package final class Engine: Sendable {
     ///
     /// This node contacts the nodes in the `join` setting. It waits until they have sent their topics, members,
     /// schedules and messages (see ``StartupWait``). The wait ends early if `isOver` returns true.
-    package func join(unless isOver: () -> Bool) async throws {
+    ///
+    /// An empty node never gives up on its first peer. To its clients, every topic would look missing, and every name
+    /// free. They could take the name of a private topic, and read its messages as they arrive.
+    ///
+    /// - Parameter whenAlone: called once if the node is empty and no peer has answered in the usual time.
+    package func join(unless isOver: () -> Bool, whenAlone: () -> Void) async throws {
+        let wasEmpty = !hasMetOtherMembers && ledger.read { $0.registry.publicCount == 0 }
         if !settings.join.isEmpty {
             membership.update { membership, now, effects in membership.join(settings.join, at: now, into: &effects) }
         }
@@ -178,6 +184,7 @@ package final class Engine: Sendable {
         let began = settings.clock().monotonic
         var wait = StartupWait(at: began)
         var lastWarning = began
+        var hasReportedBeingAlone = false
         while !isOver() {
             var lag = try await control.inspect { [ledger] plane, _ in
                 let (vector, members) = ledger.read { ($0.vector, Array($0.registry.members.keys)) }
@@ -187,7 +194,17 @@ package final class Engine: Sendable {
             if case .fetching = lag, ledger.isDiskFull { lag = .connecting }
             if case .replaying = lag, ledger.isDiskFull { lag = .incomplete }
             let now = settings.clock().monotonic
-            guard wait.continues(with: lag, at: now) else { return report(lag) }
+            if !wait.continues(with: lag, at: now) {
+                guard wasEmpty, !hasTopicsOfAPeer(given: lag) else { return report(lag) }
+                if !exchange(&hasReportedBeingAlone, with: true) {
+                    logger.warning(
+                        """
+                        this node is empty, and serves no clients until it has reached a node in "join"; to run a \
+                        single node, remove that setting
+                        """)
+                    whenAlone()
+                }
+            }
             if !lag.awaitedPeers.isEmpty, now - lastWarning >= Self.waitWarningInterval {
                 lastWarning = now
                 try await reportWait(for: lag.awaitedPeers)
@@ -197,6 +214,17 @@ package final class Engine: Sendable {
             // their messages are skipped.
             if now - began >= Scheduler.misfireWindow / 2 { runner.withLock { $0?.start() } }
             try await Task.sleep(for: .milliseconds(10))
+        }
+    }
+
+    private var hasMetOtherMembers: Bool { ledger.read { $0.registry.members.count + $0.registry.departed.count > 1 } }
+
+    private func hasTopicsOfAPeer(given lag: StartupLag) -> Bool {
+        switch lag {
+        case .noPeer, .fetching: false
+        // One peer is unreachable, but another may have sent its topics.
+        case .connecting, .incomplete: hasMetOtherMembers
+        case .replaying, .unknownPeers, .caughtUp: true
         }
     }
 

@@ -142,7 +142,8 @@ package enum Node {
                     setPressure: { engine.ledger.setMemoryPressure($0) })
             }
             // Join only after all ports are bound. Otherwise a node that fails to start could become a cluster member.
-            try await engine.join { start.isStopRequested }
+            // The first node of a new cluster must not block `systemctl start`, or the second might never be started.
+            try await engine.join(unless: { start.isStopRequested }, whenAlone: { notifySystemdOfReadiness(logger) })
             await endpoint?.close()
             endpoint = nil
             if !start.isStopRequested {
