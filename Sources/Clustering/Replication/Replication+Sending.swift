@@ -53,7 +53,7 @@ extension Replication {
 
     /// Helps a peer whose disk may be full to free some space. See ``RecentDeletions``.
     private mutating func sendDeletions(on index: LaneIndex, in turn: inout ReplicationTurn) {
-        guard lanes[index].isReachable else { return }
+        guard lanes[index].isReachable, lanes[index].version >= WireVersions.earlyDeletions else { return }
         let peerSynced = lanes[index].window.ownDurable
         let copies = recentDeletions.nextCopies(
             after: &lanes[index].deletionCursor, peerSynced: peerSynced, synced: syncedRecords.through,

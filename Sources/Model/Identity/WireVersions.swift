@@ -19,6 +19,7 @@
 /// - Version 13: a node confirms a private mask only if it also has the record that created the topic.
 /// - Version 14: a schedule can have readers.
 /// - Version 15: a node that confirms a private mask reports the topic changes that it holds from all origins.
+/// - Version 16: a node with a full disk gets deletions of topics ahead of the records that it cannot accept.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -26,7 +27,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...15)
+    package static let spoken = WireVersions(2...16)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -76,6 +77,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let scheduleReaders: UInt8 = 14
     /// The first version in which a node that confirms a private mask reports the topic changes of all origins.
     package static let topicWriters: UInt8 = 15
+    /// The first version in which a node checks a topic's permissions before it applies a deletion that arrives early.
+    package static let earlyDeletions: UInt8 = 16
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

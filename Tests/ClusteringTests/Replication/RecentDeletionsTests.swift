@@ -11,10 +11,14 @@ struct RecentDeletionsTests {
 
     private var peerRegistry: Registry { bench.right.ledger.registry }
 
-    /// Gives both nodes 100 topics with the longest names. Then the right node's disk fills up.
     init() throws {
         let padding = String(repeating: "x", count: TopicName.maximumLength - 3)
         topics = try (100..<200).map { try TopicName("\($0)" + padding) }
+        fillDisk()
+    }
+
+    /// Gives both nodes 100 topics with the longest names. Then the right node's disk fills up.
+    private mutating func fillDisk() {
         create(topics)
         bench.runUntilIdle()
         bench.right.replication.isAccepting = false
@@ -80,6 +84,19 @@ struct RecentDeletionsTests {
         exchangeHeartbeats()
         let names: [TopicName] = peerRegistry.liveTopics.map { $0.name }
         #expect(names == [name])
+    }
+
+    @Test("waits for the original deletions if it runs a version that cannot check the copies")
+    mutating func olderPeer() {
+        bench = LaneBench(rightVersions: WireVersions(2...15))
+        now = .zero
+        fillDisk()
+        delete(topics)
+        exchangeHeartbeats()
+        #expect(peerRegistry.liveCount == topics.count)
+        bench.right.replication.isAccepting = true
+        exchangeHeartbeats()
+        #expect(peerRegistry.liveCount == 0)
     }
 
     @Test("does not find the name of a replaced topic unused")
