@@ -331,6 +331,31 @@ def test_reads_that_wait_for_a_full_disk_end_with_their_connections(topic, libra
         assert patient.event()["data"] == "unwritten"
 
 
+def test_a_full_node_keeps_its_reserve_when_a_peer_deletes_a_tiny_topic(topic):
+    cluster = Cluster(2)
+    healthy, full = cluster
+    tiny = f"{topic}-tiny"
+    with small_data_directory(full) as inside, cluster:
+        for name in (topic, tiny):
+            assert healthy.call("POST", "/api/v1/topics", {"name": name})[0] == 201
+        Writer(healthy, tiny).publish_many(1)
+        cluster.await_equal_vectors()
+        fill(full, topic)
+
+        def reserve_size():
+            return int(subprocess.check_output([*inside, "stat", "-c%s", f"{full.data}/reserve.roost"]))
+
+        before = reserve_size()
+        assert healthy.call("DELETE", f"/api/v1/topics/{tiny}")[0] == 200
+        eventually("the deletion arrives", lambda: full.call("GET", f"/api/v1/topics/{tiny}")[0] == 404)
+        # The log tries to write all waiting records before it reports the size of a topic.
+        assert full.call("GET", f"/api/v1/topics/{topic}")[0] == 200
+        assert reserve_size() == before > 0
+        assert healthy.call("DELETE", f"/api/v1/topics/{topic}")[0] == 200
+        eventually("the full node recovers", lambda: full.call("GET", "/readyz")[0] == 200)
+        cluster.await_equal_vectors()
+
+
 def test_a_starting_node_answers_probes_and_can_be_stopped(library):
     cluster = Cluster(1)
     disk = Disk(cluster[0], cluster.folder, library)

@@ -47,6 +47,8 @@ struct LogLoop: ~Copyable {
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
+    /// The approximate size of a record without its payload, in bytes.
+    private static let recordOverhead = 128
     /// How long one iteration of the loop may spend answering reads. ``SurveyRead`` requests, which ask where messages
     /// are on disk, have a separate time limit of the same length.
     private static let readTimeLimit = Duration.milliseconds(2)
@@ -71,7 +73,7 @@ struct LogLoop: ~Copyable {
 
     static func cost(of batch: [Sequenced]) -> Int { batch.indices.reduce(0) { $0 + cost(of: batch[$1].record) } }
 
-    private static func cost(of record: Record) -> Int { 128 + record.payloadCount }
+    private static func cost(of record: Record) -> Int { recordOverhead + record.payloadCount }
 
     mutating func run(
         _ mailbox: DiskMailbox<LogCommand>, _ syncs: DiskMailbox<SyncTicket?>,
@@ -287,9 +289,36 @@ struct LogLoop: ~Copyable {
     /// Appends a batch. If the disk is full, the log may use its emergency reserve of disk space. It does so only if
     /// one of the pending records from `start` on will free space, for example by deleting a topic.
     private mutating func append(_ batch: [Sequenced], pendingFrom start: Int) throws(StorageError) {
-        guard isStalled, pending[start...].contains(where: \.record.makesRoom) else { return try log.append(batch) }
+        guard isStalled, justifiesReserve(pending[start...]) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
         compactAt = .zero
+    }
+
+    /// Whether the records free enough space to be written with the disk's reserve.
+    ///
+    /// A deletion without a position comes from a peer, which sends one for every topic that anybody deletes. Such
+    /// deletions count only if they free more space than the waiting messages of other topics take.
+    private mutating func justifiesReserve(_ items: ArraySlice<Sequenced>) -> Bool {
+        let now = clocks().wall
+        var deleted = Set<TopicName>()
+        var freedBytes: UInt64 = 0
+        for item in items where item.record.makesRoom {
+            guard item.record.position == 0, case .topic(.destroyed(let name, let generation)) = item.record.body else {
+                return true
+            }
+            guard let topic = log.registry.topic(name), topic.generation <= generation, topic.durability == .disk,
+                deleted.insert(name).inserted
+            else { continue }
+            let statistics = log.statistics(of: name, generation: topic.generation, at: now)
+            freedBytes += statistics.bytes + statistics.messages * UInt64(Self.recordOverhead)
+        }
+        guard freedBytes > 0 else { return false }
+        var waitingBytes = 0
+        for item in items where !item.record.isOfMemory {
+            guard let message = item.record.message, !deleted.contains(message.topic) else { continue }
+            waitingBytes += Self.cost(of: item.record)
+        }
+        return freedBytes > UInt64(waitingBytes)
     }
 
     /// Clears `isStalled` and tells the observer that the log can write again. Does nothing until all pending records
