@@ -133,3 +133,18 @@ def test_hanging_and_dead_nodes_are_reported(fresh_three, tmp_path):
     _, findings = doctor(tmp_path, *url)
     ((_, message, remedy),) = findings["members"]
     assert message == f"{three[2].name} is dead" and "roost cluster forget" in remedy
+
+
+def test_a_node_that_waits_for_its_first_peer_is_reported(tmp_path):
+    key = tmp_path / "key"
+    key.write_text(secrets.token_hex(32))
+    key.chmod(0o600)
+    node = Node("empty", tmp_path, "--cluster-key-file", str(key), "--join", f"127.0.0.1:{free_port()}")
+    node.launch()
+    try:
+        eventually("the node waits", lambda: "this node is empty" in node.tail())
+        _, findings = doctor(tmp_path, "--url", f"http://{node.front}")
+    finally:
+        node.kill()
+    [(result, message, remedy)] = findings["cluster"]
+    assert result == "problem" and "is starting" in message and '"join"' in remedy

@@ -76,7 +76,9 @@ struct RESTClient {
             // The body is not JSON, so report only its first line. A node that is starting or stopping responds with
             // one line of text, but a proxy may send a whole page.
             let line = String(decoding: bytes.prefix { $0 != UInt8(ascii: "\n") }.prefix(200), as: UTF8.self)
-            throw .broken("\(address) responded with status \(status)\(line.isEmpty ? "" : ": ")\(line)")
+            let reason = "\(address) responded with status \(status)\(line.isEmpty ? "" : ": ")\(line)"
+            if status == 503 { throw .temporary(reason) }
+            throw .broken(reason)
         }
         if (200..<300).contains(status) { return view["data"] ?? view }
         let error = view["error"]

@@ -69,6 +69,11 @@ struct DoctorCommand: AsyncParsableCommand {
         } catch CommandFailure.unreachable(let reason) {
             guard isAsked else { return [.ok("cluster", "not checked: no node responds here (\(reason))")] }
             return [.problem("cluster", "no node responds: \(reason)", "Start the node, or correct the address.")]
+        } catch CommandFailure.temporary(let reason) {
+            let advice = """
+                Try again later, and read the node's log. An empty node waits until it reaches a node in "join".
+                """
+            return [.problem("cluster", "not checked: \(reason)", advice)]
         } catch CommandFailure.refused(let code, let message) {
             return [
                 .warning(
