@@ -214,6 +214,13 @@ def test_the_limit_per_address_does_not_apply_to_loopback():
             reset(wire)
 
 
+def test_one_address_cannot_use_up_the_burst_of_upgrades():
+    flags = ["--limits-upgrades-per-second", "4", "--limits-upgrade-burst", "100", "--trusted-proxies", "127.0.0.1"]
+    with Cluster(1, *flags) as (node,):
+        assert any(status(node, "X-Forwarded-For: 192.0.2.1")[0] == 503 for _ in range(2_000))
+        assert {status(node, f"X-Forwarded-For: 203.0.113.{number}")[0] for number in range(20)} == {101}
+
+
 def test_clients_behind_a_trusted_proxy_are_counted_separately():
     proxies = ["--trusted-proxies", "127.0.0.1", "--trusted-proxies", "10.0.0.0/8"]
     flags = ["--limits-connections-per-address", "3", *proxies]

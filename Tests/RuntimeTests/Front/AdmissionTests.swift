@@ -62,6 +62,26 @@ struct UpgradeRateLimiterTests {
         }
     }
 
+    @Test("leaves room for another client while ten addresses flood the node")
+    func flood() throws {
+        var random = RandomSource(seed: 1)
+        var shares = UpgradeShares(burst: 1_000, perSecond: 500, at: .zero)
+        let attackers: [NetworkAddress] = (1...10).compactMap { NetworkAddress("192.0.2.\($0)") }
+        let bystander = try #require(NetworkAddress("203.0.113.1"))
+        var (now, admitted) = (MonotonicTime.zero, 0)
+        for step in 1...20_000 {
+            now = now + .milliseconds(1)
+            for address in attackers where shares.admit(from: address, at: now, random: &random) == nil {
+                admitted += 1
+            }
+            guard step.isMultiple(of: 250) else { continue }
+            let delay = shares.admit(from: bystander, at: now, random: &random)
+            try #require(delay == nil, "after \(step) ms")
+        }
+        // In 20 s, the node allows 11,000 upgrades. The attackers get three quarters, and 100 more for each address.
+        #expect((9_240...9_250).contains(admitted))
+    }
+
     @Test("never exceeds the longest delay, however many clients there are")
     func bound() {
         var random = RandomSource(seed: 1)

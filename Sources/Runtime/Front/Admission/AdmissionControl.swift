@@ -10,7 +10,7 @@ final class AdmissionControl: Sendable {
     private let settings: FrontSettings
     private let counter = ConnectionCounter()
     private let uncounted: ConnectionPermit
-    private let limiter: Mutex<UpgradeRateLimiter?>
+    private let limiter: Mutex<UpgradeShares?>
 
     init(settings: FrontSettings) {
         self.settings = settings
@@ -18,7 +18,7 @@ final class AdmissionControl: Sendable {
         let now = settings.clock().monotonic
         limiter = Mutex(
             settings.admission.upgradesPerSecond.map {
-                UpgradeRateLimiter(burst: settings.admission.upgradeBurst, perSecond: $0, at: now)
+                UpgradeShares(burst: settings.admission.upgradeBurst, perSecond: $0, at: now)
             })
     }
 
@@ -51,28 +51,28 @@ final class AdmissionControl: Sendable {
             UpgradeRefusal.pause + .milliseconds(Int64.random(in: 0..<UpgradeRefusal.pause.milliseconds))
         }
         if counter.total > settings.admission.connectionLimit { return (.connections, pause) }
+        var address: NetworkAddress?
         if let limit = settings.admission.connectionsPerAddress, let peer = transport.peer {
             if isProxy(peer) {
-                guard admit(forwardedAddress(lines, through: settings.admission.trustedProxies), limit, transport)
-                else {
-                    return (.address, pause)
-                }
-            } else if isCounted(peer), counter.count(of: peer.subscriber) > limit {
-                return (.address, pause)
+                let forwarded = forwardedAddress(lines, through: settings.admission.trustedProxies)
+                address = countedAddress(ofForwarded: forwarded)
+                if let address, !admit(address, limit, transport) { return (.address, pause) }
+            } else if isCounted(peer) {
+                address = peer.subscriber
+                if counter.count(of: peer.subscriber) > limit { return (.address, pause) }
             }
         }
         let now = settings.clock().monotonic
         let delay = limiter.withLock { limiter in
             var random = SystemRandomNumberGenerator()
-            return limiter?.admit(at: now, random: &random)
+            return limiter?.admit(from: address, at: now, random: &random)
         }
         return delay.map { (.rate, $0) }
     }
 
     /// Counts a proxied connection towards the per-address limit, using the client address that the proxy reported.
     /// Returns false if that address is already at its limit.
-    private func admit(_ address: NetworkAddress?, _ limit: Int, _ transport: Transport) -> Bool {
-        guard let counted = countedAddress(ofForwarded: address) else { return true }
+    private func admit(_ counted: NetworkAddress, _ limit: Int, _ transport: Transport) -> Bool {
         guard counter.enter(counted) <= limit else {
             counter.leave(counted)
             return false
