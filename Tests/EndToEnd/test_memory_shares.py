@@ -2,6 +2,7 @@
 
 import json
 import os
+import resource
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
@@ -255,13 +256,22 @@ def test_the_memory_of_queries_depends_on_the_memory_of_the_node(node):
 
 def inflate(pid, size):
     """Adds `size` bytes to the memory of a process without its knowledge. Rewrites its read-only pages with the same
-    content, so that the process gets private copies of them."""
+    content, so that the process gets private copies of them. Does the same with the unused parts of threads' stacks."""
+    guard_end = None
     with open(f"/proc/{pid}/mem", "r+b", buffering=0) as file:
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
             addresses, rights, *_, name = line.split()
-            if rights in ("r--p", "r-xp") and name.startswith("/"):
-                start, end = (int(address, 16) for address in addresses.split("-"))
+            start, end = (int(address, 16) for address in addresses.split("-"))
+            if rights == "---p":
+                guard_end = end
+            # A stack grows down towards its guard page.
+            is_stack = rights == "rw-p" and start == guard_end and end - start == 8 * MEBIBYTE
+            if is_stack:
+                end -= MEBIBYTE
+            if is_stack or (rights in ("r--p", "r-xp") and name.startswith("/")):
                 size -= os.pwrite(file.fileno(), os.pread(file.fileno(), min(size, end - start), start), start)
+    if size and resource.getrlimit(resource.RLIMIT_STACK)[0] != 8 * MEBIBYTE:
+        pytest.skip("the process has too few spare pages; this test needs `ulimit -s 8192`")
     assert size == 0
 
 
@@ -272,10 +282,12 @@ def test_a_query_is_killed_if_it_and_the_node_together_fill_the_memory():
         assert "too much memory" in receive()["data"]
 
 
-def test_a_full_node_checks_no_passwords(tmp_path):
-    flags = [*login_flags(tmp_path, "ada"), "--limits-memory-bytes", str(40 * MEBIBYTE)]
+@pytest.mark.parametrize("limit, used", [(40, 48), (128, 133)])
+def test_a_full_node_checks_no_passwords(tmp_path, monkeypatch, limit, used):
+    monkeypatch.setenv("ROOST_LOOPS", "8")  # `inflate` needs their stacks.
+    flags = [*login_flags(tmp_path, "ada"), "--limits-memory-bytes", str(limit * MEBIBYTE)]
     login = "POST", "/api/v1/auth/login", {"username": "ada", "password": PASSWORD}
     with Cluster(1, *flags, token=ROOT) as cluster:
-        inflate(cluster[0].process.pid, 40 * MEBIBYTE)
+        inflate(cluster[0].process.pid, used * MEBIBYTE - memory(cluster[0]))
         status, answer = cluster[0].call(*login)
         assert status == 429 and "short of memory" in str(answer)

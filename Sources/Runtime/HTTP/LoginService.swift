@@ -164,9 +164,10 @@ final class LoginService: Sendable {
     /// Returns whether the node can afford a password check. Kills the workers of queries if that makes enough room.
     private func makeRoomForCheck() -> Bool {
         guard let limit = memoryLimit else { return true }
-        // A check may take the node to 131.25% of its limit, just below the 133% of a default container. A node that is
-        // within its limit always checks passwords, or else nobody could log in to a very small node.
-        let peak: Int = limit + limit / 16 * 5
+        // A check may take the node to 125% of its limit. A default container allows 133%, but it also counts kernel
+        // memory that the node does not measure. A node that is within its limit always checks passwords, or else
+        // nobody could log in to a very small node.
+        let peak: Int = limit + limit / 4
         let level: Int = max(limit, peak - PasswordHash.memoryBytes) - SocketMemory.lastTotal
         // The allocator may still hold the memory of the previous check. That matters only if room is scarce.
         if Int(clamping: ProcessUsage.memory) > level / 2 { ProcessHeap.releaseFreePages() }
