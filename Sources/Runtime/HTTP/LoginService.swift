@@ -167,7 +167,7 @@ final class LoginService: Sendable {
         // A check may take the node to 125% of its limit. A default container allows 133%, but it also counts kernel
         // memory that the node does not measure. A node that is within its limit always checks passwords, or else
         // nobody could log in to a very small node.
-        let peak: Int = limit + limit / 4
+        let peak: Int = MemoryEmergency(limit: limit).ceiling
         let level: Int = max(limit, peak - PasswordHash.memoryBytes) - SocketMemory.lastTotal
         // The allocator may still hold the memory of the previous check. That matters only if room is scarce.
         if Int(clamping: ProcessUsage.memory) > level / 2 { ProcessHeap.releaseFreePages() }
