@@ -140,9 +140,10 @@ final class GroupMemberHandler {
             let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
             return turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))
         }
-        var number: UInt64?
-        if work.key.acknowledges {
-            number = memberships.add(work, &turn)
+        let location = context.location
+        let number: UInt64? = work.key.acknowledges ? context.sessions[sessionIndex].nextItemNumber(at: location) : nil
+        if let number {
+            memberships.add(work, as: number, &turn)
         } else {
             let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
             turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))

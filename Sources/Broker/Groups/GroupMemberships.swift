@@ -152,14 +152,12 @@ package struct GroupMemberships {
 
     /// Records that a member must acknowledge a message.
     ///
-    /// - Returns: the number that the member uses to acknowledge the message.
-    package mutating func add(_ work: GroupDelivery, _ turn: inout Turn) -> UInt64 {
+    /// - Parameter number: the number that the member uses to acknowledge the message.
+    package mutating func add(_ work: GroupDelivery, as number: UInt64, _ turn: inout Turn) {
         let (connection, topic) = (work.connection, work.key.topic)
-        let number = turn.nextNumber()
         let deadline = turn.now.monotonic + clients[existing: connection].groups[existing: topic].ackTimeout
         clients[existing: connection].work.insert(.init(id: work.id, topic: topic, deadline: deadline), as: number)
         turn.expire(.openDelivery(connection, number), at: deadline)
-        return number
     }
 
     /// Returns a cursor update that moves a group member past the messages that went to other members. `offset` and

@@ -101,7 +101,7 @@ final class RequestHandler {
     /// Passes a request to a responder on this loop.
     func deliverToResponder(_ request: RoutedRequest, _ turn: inout Turn) {
         let permissions = context.topics[request.topic].map { TopicPermissions(of: $0.definition) }
-        requests.deliverToResponder(request, under: permissions, context.sessions, &turn)
+        requests.deliverToResponder(request, under: permissions, &context.sessions, &turn)
     }
 
     /// Passes a reply to the requester, unless the requester has lost permission for the request.

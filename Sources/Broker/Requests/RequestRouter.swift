@@ -430,7 +430,7 @@ package struct RequestRouter {
     ///
     /// - Parameter permissions: the topic's permissions on this event loop; nil if the topic does not exist.
     package mutating func deliverToResponder(
-        _ request: RoutedRequest, under permissions: TopicPermissions?, _ sessions: Sessions, _ turn: inout Turn
+        _ request: RoutedRequest, under permissions: TopicPermissions?, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         let connection = request.connection
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == request.session,
@@ -444,7 +444,7 @@ package struct RequestRouter {
         else {
             return decline(request, .busy, &turn)
         }
-        let number = turn.nextNumber()
+        let number = sessions[sessionIndex].nextItemNumber(at: location)
         let deadline = turn.now.monotonic + request.timeout
         clients[existing: connection].open.insert(
             .init(id: request.id, topic: request.topic, deadline: deadline), as: number)

@@ -59,6 +59,8 @@ package struct Session {
     /// The local sequence number of the session's last write. Most later requests of the session wait until that write
     /// has been delivered to subscribers. This slows down a client whose messages are costly to deliver.
     private(set) var lastWrite: UInt64 = 0
+    /// The last result of ``nextItemNumber(at:)``; 0 if there is none.
+    private var lastItemNumber: UInt64 = 0
 
     package init(
         connection: ConnectionID, name: String, principal: Principal, dialect: String = "", root: ConnectionID? = nil
@@ -79,6 +81,22 @@ package struct Session {
     }
 
     mutating func noteWrite(_ sequence: UInt64) { lastWrite = max(lastWrite, sequence) }
+
+    /// Returns the next `replyTo` or `ackId`. Each session counts for itself, because a shared counter would show how
+    /// much other clients do.
+    ///
+    /// The first number is pseudorandom. So a number that a client has kept from an earlier connection does not match
+    /// a request or message of this one.
+    mutating func nextItemNumber(at location: ShardLocation) -> UInt64 {
+        if lastItemNumber == 0 {
+            var hash = SipHash(key: .init(low: location.origin.node.rawValue, high: location.origin.epoch.rawValue))
+            hash.combine(UInt64(location.loop))
+            hash.combine(name)
+            lastItemNumber = hash.finalize() >> 16
+        }
+        lastItemNumber += 1
+        return lastItemNumber
+    }
 
     /// The session's identity for presence, requests and queue groups.
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }

@@ -164,11 +164,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     /// When ``advance(to:into:while:)`` must be called next.
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
-    /// Returns the initial value of the counter that generates `replyTo` and `ackId` numbers. The value is
-    /// pseudorandom, so that each event loop uses a different range.
-    ///
-    /// A client that has reconnected to another node may still send a number from its old connection. Because the
-    /// ranges differ, that number does not accidentally match a request or message on the new node.
+    /// Returns the initial value of the counter behind ``Turn/nextNumber()``. The value is pseudorandom, so that each
+    /// event loop uses a different range.
     private static func firstNumber(at location: ShardLocation) -> UInt64 {
         let origin = location.origin
         var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(location.loop))

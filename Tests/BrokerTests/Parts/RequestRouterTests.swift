@@ -114,17 +114,17 @@ struct RequestRouterTests {
     @Test("are not shown to a responder whose subscription is not live")
     func registrations() {
         var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
-        let (sessions, _) = sessions(1)
+        var (sessions, _) = sessions(1)
         var turn = Turn()
         let id = RequestID(origin: TestLedger.origin(2), loop: 0, number: 7)
         let request = RoutedRequest(
             id: id, connection: .number(1), session: "s1", topic: service, user: "bob", timeout: .seconds(1),
             payload: Array("1".utf8))
         router.registerResponder(service, generation: 1, Participant(1), &turn)
-        router.deliverToResponder(request, under: permissions(1), sessions, &turn)
+        router.deliverToResponder(request, under: permissions(1), &sessions, &turn)
         #expect(turn.words == ["set responder service s1", "another peer message to node 2"])
         router.activateResponder(service, generation: 1, Participant(1), &turn)
-        router.deliverToResponder(request, under: permissions(1), sessions, &turn)
+        router.deliverToResponder(request, under: permissions(1), &sessions, &turn)
         #expect(turn.words.dropFirst(2) == ["1 request service 1 by bob"] && router.announcedCount == 1)
     }
 }
