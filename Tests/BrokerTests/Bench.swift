@@ -269,7 +269,7 @@ final class Bench {
         case .cancelQuery(let id): queryCalls.append("cancel \(name(of: id))")
         case .report(let id): reports.append(id)
         case .interest(let id, let added, let removed):
-            if !added.isEmpty || !removed.isEmpty { interests.append((id, added, removed)) }
+            interests.append((id, added, removed))
             if !removed.isEmpty { announced.removeAll(where: Set(removed).contains) }
             announced += added
         case .announce(let more): changes += more

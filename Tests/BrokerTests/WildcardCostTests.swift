@@ -80,6 +80,13 @@ struct WildcardCostTests {
         #expect(Array(widened.text.utf8) == Array(expected.utf8))
     }
 
+    @Test("loses all but 16 of its literal levels on the way to a peer")
+    func deepLiterals() {
+        let deep = filter("a" + String(repeating: "/", count: 200) + "#")
+        let expected = filter("a" + String(repeating: "/", count: 16) + "#")
+        #expect(deep.widened(afterLevels: 6) == expected)
+    }
+
     @Test("of a session reduces the number of topics that one turn subscribes it to")
     func pacing() {
         let bench = Bench()

@@ -309,6 +309,26 @@ package struct AccessPolicy: Equatable, Sendable {
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
     }
 
+    /// Whether `principal` must not learn that somebody else has subscribed to a wildcard. For example, a subscription
+    /// to `user/ann/#` shows that Ann is online.
+    ///
+    /// The answer depends on the roles, the token and the topic rules, but not on which topics exist.
+    func hidesSubscribers(of filter: TopicFilter, from principal: Principal) -> Bool {
+        guard filter.hasWildcard else { return false }
+        if isAdmin(principal), principal.narrowing == nil { return false }
+        guard let name = Interests.announced(filter).exampleName else { return true }
+        if refusal(of: .read, on: name, expectedDefinition(of: name, for: principal), for: principal) != nil {
+            return true
+        }
+        if reservation(of: name, for: principal) != nil { return true }
+        // A subscription to `#` points to nobody in particular.
+        guard filter != .everything else { return false }
+        return topicRules.contains { (rule: TopicRule) -> Bool in
+            guard rule.permission?.isPrivate == true, rule.owner != principal.user else { return false }
+            return rule.filter.matches(name) || filter.covers(rule.filter)
+        }
+    }
+
     /// Checks whether `principal` may join a group whose filter has a wildcard. Returns nil if so, or else the refusal.
     ///
     /// The principal's roles must grant `read`, and either `consume` or `write`. A grant for any topic is enough here,

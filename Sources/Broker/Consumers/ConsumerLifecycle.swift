@@ -257,7 +257,10 @@ final class ConsumerLifecycle {
                 monitoring.noteRefusal(of: subscription.id.filter, refusal, context.sessions[sessionIndex], &turn)
                 results.append((subscription.id, .failure(refusal)))
             } else {
-                results.append((subscription.id, .success(start(subscription, of: consumer, &turn))))
+                let principal = context.sessions[sessionIndex].principal
+                let isPrivate = context.access.hidesSubscribers(of: subscription.id.filter, from: principal)
+                let isNew = start(subscription, of: consumer, privately: isPrivate, &turn)
+                results.append((subscription.id, .success(isNew)))
             }
         }
         let bytes = wanted.reduce(reference.pendingBytes) { $0 + $1.id.pendingBytes }
@@ -299,7 +302,7 @@ final class ConsumerLifecycle {
             if let refusal = shapeRefusal(subscription.id, of: consumer) {
                 return close(consumer, because: refusal, &turn)
             }
-            guard register(subscription, of: consumer, &turn) else { continue }
+            guard register(subscription, of: consumer, privately: false, &turn) != nil else { continue }
             consumer.subscriptions.markStarted(subscription.id)
             if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
         }
@@ -320,15 +323,19 @@ final class ConsumerLifecycle {
             } else if id.group != nil { context.access.wildcardGroupRefusal(id.filter, for: principal) } else {
                 context.access.wildcardRefusal(id.filter, for: principal)
             }
-        if denial == nil, consumer.subscriptions[id] == nil, let refusal = overloadRefusal(of: id) { return refusal }
+        if denial == nil, consumer.subscriptions[id] == nil, let refusal = overloadRefusal(of: id, principal) {
+            return refusal
+        }
         let limit = context.settings.connections.subscriptions - context.sessions[sessionIndex].subscriptions.count
         return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
     }
 
-    private func overloadRefusal(of id: ConsumerSubscription.ID) -> Refusal? {
+    private func overloadRefusal(of id: ConsumerSubscription.ID, _ principal: Principal) -> Refusal? {
         guard context.hasMemory(Session.subscriptionBytes) else { return .shortOfMemory }
-        return context.hasControlBacklog(.announcements) && needsAnnouncement(id) ? .loopIsBehind : nil
+        guard context.hasControlBacklog(.announcements) else { return nil }
+        return needsAnnouncement(id) || context.access.hidesSubscribers(of: id.filter, from: principal)
+            ? .loopIsBehind : nil
     }
 
     /// Whether the other nodes may have to be told about a subscription.
@@ -343,40 +350,55 @@ final class ConsumerLifecycle {
     }
 
     /// Adds or replaces a subscription, and queues the steps that start it. Returns true if the subscription is new.
+    ///
+    /// - Parameter privately: see ``Subscriptions/holdInterest(in:privately:_:)``.
     @discardableResult private func start(
-        _ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn
+        _ subscription: ConsumerSubscription, of consumer: Consumer, privately: Bool, _ turn: inout Turn
     ) -> Bool {
-        guard register(subscription, of: consumer, &turn) else { return false }
+        guard let registration = register(subscription, of: consumer, privately: privately, &turn) else { return false }
         let id = subscription.id
         if id.group != nil {
             consumer.steps.append(.awaitAdmission(id, until: turn.now.monotonic + ConsumerLimits.admissionWait))
         } else {
             if consumer.isDurable { consumer.steps.append(.scan(id.filter, .start)) }
-            consumer.steps.append(.awaitInterest(id.filter))
+            consumer.steps.append(.awaitInterest(id.filter, registration.announcement))
         }
         return true
     }
 
-    private func register(_ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn) -> Bool {
-        guard consumer.subscriptions.insert(subscription) else { return false }
-        if subscription.id.group == nil {
-            consumers.add(subscription.id.filter, of: consumer)
-            holdInterest(in: subscription.id.filter, for: consumer, &turn)
-            closedConsumers.removeNextFilter(&turn)
-        } else {
+    private struct Registration {
+        /// The announcement that the other nodes have yet to confirm, if any.
+        var announcement: InterestID?
+    }
+
+    /// Returns nil if the subscription replaces an existing one.
+    private func register(
+        _ subscription: ConsumerSubscription, of consumer: Consumer, privately: Bool, _ turn: inout Turn
+    ) -> Registration? {
+        guard consumer.subscriptions.insert(subscription) else { return nil }
+        guard subscription.id.group == nil else {
             sharing.announceMembership(subscription.id, of: consumer, &turn)
+            return Registration()
         }
-        return true
+        consumers.add(subscription.id.filter, of: consumer)
+        let announcement = holdInterest(in: subscription.id.filter, for: consumer, privately: privately, &turn)
+        closedConsumers.removeNextFilter(&turn)
+        return Registration(announcement: announcement)
     }
 
     /// Asks the other nodes to forward the messages that match a filter. Does nothing if the filter names a single
     /// on-disk topic, because on-disk topics are replicated to every node anyway.
-    func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
+    ///
+    /// - Returns: the announcement that the other nodes have yet to confirm, if any.
+    @discardableResult func holdInterest(
+        in filter: TopicFilter, for consumer: Consumer, privately: Bool = false, _ turn: inout Turn
+    ) -> InterestID? {
         guard filter.exact.flatMap({ context.topics[$0] })?.definition.durability != .disk,
             consumer.subscriptions.addInterest(filter),
-            let announcement = context.subscriptions.holdInterest(in: filter, &turn)
-        else { return }
+            let announcement = context.subscriptions.holdInterest(in: filter, privately: privately, &turn)
+        else { return nil }
         context.subscriptions.wait(consumer.id, for: announcement)
+        return announcement
     }
 
     /// Returns whether the subscription existed.
@@ -411,10 +433,10 @@ final class ConsumerLifecycle {
                 let before = consumer.reader.byteCount
                 budget -= self.scan(filter, scan, after: last, limit: budget, consumer, &turn)
                 checkGrowth(of: consumer, from: before, scanning: filter, &turn)
-            case .awaitInterest(let filter):
-                let isWaiting =
-                    consumer.subscriptions.holdsInterest(filter) && !context.subscriptions.isForwarded(filter)
-                if isWaiting { return consumer.steps.prepend(step) }
+            case .awaitInterest(let filter, let announcement):
+                guard consumer.subscriptions.holdsInterest(filter) else { break }
+                let isPending: Bool = announcement.map { context.subscriptions.isPending($0) } ?? false
+                if isPending || !context.subscriptions.isForwarded(filter) { return consumer.steps.prepend(step) }
             case .awaitAdmission(let id, let deadline):
                 guard consumer.subscriptions.isStarting(id) else { break }
                 guard deadline <= turn.now.monotonic else {
@@ -480,7 +502,8 @@ final class ConsumerLifecycle {
     private func finishOpening(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         if case .group(let filter, _) = consumer.key {
             context.deliverPending(&turn)
-            start(ConsumerSubscription(.init(filter), guarantee: .atLeastOnce), of: consumer, &turn)
+            let subscription = ConsumerSubscription(.init(filter), guarantee: .atLeastOnce)
+            start(subscription, of: consumer, privately: filter.hasWildcard, &turn)
             consumer.steps.append(.save(.admitMembers))
         }
         consumer.stage = .open

@@ -6,7 +6,7 @@ enum ConsumerStep {
     case scan(TopicFilter, Scan, after: TopicName? = nil)
     /// Waits until the other nodes confirm that they now forward the messages that match the filter. This step is
     /// needed for in-memory topics, because a node forwards their messages only when asked.
-    case awaitInterest(TopicFilter)
+    case awaitInterest(TopicFilter, InterestID?)
     /// Waits until the consumer group that the subscription joins is running. Gives up at the time `until`.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
     case finishOpening(OpenedConsumer)

@@ -59,7 +59,7 @@ package enum ShardEffect: Sendable {
     /// Collects the status of the node and the cluster. Pass the result to the shard's method `reported`.
     case report(ReadID)
     /// Tells the other nodes which topics to start or stop forwarding to this loop. When every reachable node has
-    /// confirmed, call the shard's method `interestConfirmed`.
+    /// confirmed, call the shard's method `interestConfirmed`. If both lists are empty, the nodes only confirm.
     indirect case interest(InterestID, added: [TopicFilter], removed: [TopicFilter])
     /// Announces presence changes of this loop's clients: joins, departures, state changes, and the start or end of
     /// typing. `presenceChanged` is then called on every loop of every node, including this loop.

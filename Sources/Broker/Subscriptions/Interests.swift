@@ -43,13 +43,16 @@ package struct Interests {
         unused = PacedQueue(.unusedInterests, loops: loops)
     }
 
+    /// The form in which a filter is sent to the other nodes.
+    static func announced(_ filter: TopicFilter) -> TopicFilter { filter.widened(afterLevels: announcedLevels) }
+
     /// Registers a subscription that needs messages from other nodes. If the filter is new, announces it to those
     /// nodes.
     ///
     /// - Returns: the id of the announcement that the subscription must wait for. Returns nil if the other nodes have
     ///   already confirmed that they know the filter.
     package mutating func hold(_ filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
-        let filter = filter.widened(afterLevels: Self.announcedLevels)
+        let filter = Self.announced(filter)
         if let interest = interests[filter] {
             if interest.count == 0 { unused.remove(filter) }
             interests[existing: filter].count += 1
@@ -65,10 +68,26 @@ package struct Interests {
         return id
     }
 
+    /// Like ``hold(_:_:)``, but the subscription waits for the other nodes even if they already know the filter.
+    /// Otherwise, a quick reply would tell the client that somebody else has subscribed to the same filter.
+    mutating func holdPrivately(_ filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
+        let isKnown = interests[Self.announced(filter)] != nil
+        let shared = hold(filter, &turn)
+        guard isKnown else { return shared }
+        let id = InterestID(rawValue: turn.nextNumber())
+        announcements[id] = Announcement(filter: nil)
+        turn.emit(.interest(id, added: [], removed: []))
+        turn.schedule(.interest(id), at: turn.now.monotonic + limit)
+        return id
+    }
+
+    /// Whether an announcement still waits for its confirmation.
+    func isPending(_ id: InterestID) -> Bool { announcements[id] != nil }
+
     /// Unregisters a subscription. When the filter has no subscriptions left, the other nodes are told to stop
     /// forwarding the matching messages. If many filters become unused at once, the nodes are told in batches.
     package mutating func release(_ filter: TopicFilter, _ turn: inout Turn) {
-        let filter = filter.widened(afterLevels: Self.announcedLevels)
+        let filter = Self.announced(filter)
         guard let count = interests[filter]?.count, count > 0 else { return }
         interests[existing: filter].count -= 1
         if count == 1, unused.admit(filter, &turn) { withdraw([filter], &turn) }
@@ -97,7 +116,7 @@ package struct Interests {
 
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     func isConfirmed(_ filter: TopicFilter) -> Bool {
-        interests[filter.widened(afterLevels: Self.announcedLevels)]?.isConfirmed == true
+        interests[Self.announced(filter)]?.isConfirmed == true
     }
 
     /// Makes a subscription wait until the other nodes confirm the request `id`. That request asks them to forward the

@@ -107,7 +107,8 @@ final class SubscriptionHandler {
                 throw Refusal.loopIsBehind
             }
             if context.hasControlBacklog(.announcements),
-                consumes || (mayBeInMemory(filter) && !context.subscriptions.isForwarded(filter))
+                consumes || hidesSubscribers(of: filter, from: sessionIndex)
+                    || (mayBeInMemory(filter) && !context.subscriptions.isForwarded(filter))
             {
                 throw Refusal.loopIsBehind
             }
@@ -125,7 +126,10 @@ final class SubscriptionHandler {
             presence: command.presence, responds: command.responds, group: command.group, holdsInterest: needsInterest,
             channel: channel, isAnnounced: !command.responds && !command.joinsGroup)
         let id = turn.nextNumber()
-        if needsInterest { task.interest = context.subscriptions.holdInterest(in: filter, &turn) }
+        if needsInterest {
+            let isPrivate = hidesSubscribers(of: filter, from: sessionIndex)
+            task.interest = context.subscriptions.holdInterest(in: filter, privately: isPrivate, &turn)
+        }
         if activateAtOnce(task, sessionIndex, &turn) { return }
         context.sessions[sessionIndex].deferReply()
         context.subscriptions.insertTask(task, as: id, of: sessionIndex, &context.sessions)
@@ -185,6 +189,10 @@ final class SubscriptionHandler {
         return .invalidMessage(
             "the filters of this connection's subscriptions would take \(store.size + cost) bytes; together they may "
                 + "take at most \(limit): unsubscribe from something first")
+    }
+
+    private func hidesSubscribers(of filter: TopicFilter, from sessionIndex: SessionIndex) -> Bool {
+        context.access.hidesSubscribers(of: filter, from: context.sessions[sessionIndex].principal)
     }
 
     private func mayBeInMemory(_ filter: TopicFilter) -> Bool {

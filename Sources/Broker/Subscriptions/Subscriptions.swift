@@ -218,10 +218,16 @@ package struct Subscriptions {
     /// Asks the other nodes to forward the messages that match a filter. Call `releaseInterest` when the messages are
     /// no longer needed.
     ///
-    /// - Returns: the confirmation to wait for; nil if the other nodes have confirmed already.
-    package mutating func holdInterest(in filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
-        interests.hold(filter, &turn)
+    /// - Parameter privately: true if the client must not learn whether others have subscribed to the filter.
+    /// - Returns: the confirmation to wait for; nil if there is no need to wait.
+    package mutating func holdInterest(
+        in filter: TopicFilter, privately: Bool = false, _ turn: inout Turn
+    ) -> InterestID? {
+        privately ? interests.holdPrivately(filter, &turn) : interests.hold(filter, &turn)
     }
+
+    /// Whether a confirmation from the other nodes has neither arrived nor timed out.
+    func isPending(_ id: InterestID) -> Bool { interests.isPending(id) }
 
     package mutating func releaseInterest(in filter: TopicFilter, _ turn: inout Turn) {
         interests.release(filter, &turn)

@@ -21,11 +21,12 @@ package struct InterestAnnouncements {
     /// Adds and removes subscribed filters, as reported by the event loops. Keeps track of each change until the peers
     /// have confirmed it.
     ///
-    /// - Returns: the added and removed filters to announce to the peers; nil if there are none.
+    /// - Returns: the added and removed filters to announce to the peers; nil if the peers need not confirm anything.
     package mutating func apply(_ changes: [InterestChange]) -> InterestDifference? {
         var difference = InterestDifference(base: local.version)
         for request in changes {
             let change = local.change(added: request.added, removed: request.removed)
+            if change.added.isEmpty, change.removed.isEmpty, request.needsRoundTrip { local.incrementVersion() }
             difference.record(added: change.added, removed: change.removed, version: local.version)
             unconfirmed.append(loop: request.loop, id: request.id, version: local.version)
         }
@@ -63,4 +64,11 @@ package struct InterestAnnouncements {
         difference.record(added: [], removed: [], version: local.version)
         return difference
     }
+}
+
+extension InterestChange {
+    /// Whether the peers must confirm the change, even if it leaves the node's filters as they are. A quick
+    /// confirmation would tell a client that somebody on another event loop has subscribed to the same wildcard. An
+    /// empty change has no other purpose than this round trip.
+    fileprivate var needsRoundTrip: Bool { added.isEmpty ? removed.isEmpty : added.contains { $0.hasWildcard } }
 }

@@ -159,6 +159,9 @@ extension String {
 /// `#` also matches its parent level: `a/#` matches `a`. A wildcard in the first level does not match names that start
 /// with `$`.
 package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConvertible {
+    /// Bounds the memory of a widened filter. A level takes 8 bytes, even if it is empty.
+    private static let keptLiteralLevels = 16
+
     /// The filter's levels; empty if the filter has no wildcard.
     let levels: [TopicLevel]
     private let spelling: Spelling
@@ -206,14 +209,22 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return TopicName(spelling: spelling.composedPrefix(beforeSlashAt: wildcard - 1))
     }
 
+    /// A name that the filter matches. It has `_` in place of each wildcard.
+    package var exampleName: TopicName? {
+        let bytes: [UInt8] = text.utf8.map { (byte: UInt8) -> UInt8 in
+            byte == UInt8(ascii: "+") || byte == UInt8(ascii: "#") ? UInt8(ascii: "_") : byte
+        }
+        return try? TopicName(String(decoding: bytes, as: UTF8.self))
+    }
+
     /// Returns a simpler filter that matches at least the same names. It keeps the first `count` levels and replaces
     /// the rest with `#`. For example, with a `count` of 2, `a/+/c/+` becomes `a/+/#`.
     ///
-    /// Levels before the first wildcard are always kept, so `a/b/c/+/e` becomes `a/b/c/#`. The filter stays unchanged
-    /// if it has no wildcard, or if `#` would replace fewer than two levels.
+    /// Up to 16 levels before the first wildcard are kept too, so `a/b/c/+/e` becomes `a/b/c/#`. The filter stays
+    /// unchanged if it has no wildcard, or if `#` would replace fewer than two levels.
     package func widened(afterLevels count: Int) -> TopicFilter {
         guard let first = levels.firstIndex(where: \.isWildcard) else { return self }
-        let kept = max(count, first, 1)
+        let kept = max(count, min(first, Self.keptLiteralLevels), 1)
         guard levels.count > kept + 1 else { return self }
         return TopicFilter(levels: Array(levels[..<kept]) + [.rest], spelling: spelling.widened(afterLevels: kept))
     }

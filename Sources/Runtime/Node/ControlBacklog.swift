@@ -48,6 +48,7 @@ struct ControlBacklog {
         switch input {
         case .interested(let changes):
             for change in changes {
+                if change.added.isEmpty, change.removed.isEmpty { add(0, to: .announcements) }
                 for filter in change.added { add(filter.text.utf8.count, to: .announcements) }
                 for filter in change.removed { add(filter.text.utf8.count, to: .announcements) }
             }

@@ -39,6 +39,19 @@ struct InterestsTests {
         #expect(changes(in: try #require(again).parts) == ["-b"])
     }
 
+    @Test("wait for the peers even if another loop has the wildcard", arguments: [["ann/#"], []] as [[String]])
+    func roundTrip(added: [String]) throws {
+        var interests = InterestAnnouncements()
+        _ = interests.apply([try change(1, added: ["ann/#"])])
+        let first: UInt64 = interests.version
+        let difference = interests.apply([try change(2, added: added)])
+        let second: UInt64 = try #require(difference).version
+        let early: [UInt64] = interests.removeConfirmed(through: first).map { $0.id }
+        let late: [UInt64] = interests.removeConfirmed(through: second).map { $0.id }
+        #expect(early == [1])
+        #expect(late == [2])
+    }
+
     @Test("list the filters of one version, even if these change while the parts are sent")
     func changeBetweenParts() throws {
         let names: [String] = (0..<20_000).map { "rooms/\($0)" }
