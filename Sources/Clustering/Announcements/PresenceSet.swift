@@ -46,6 +46,16 @@ struct PresenceSet {
         return sorted.map { (key: PresenceKey(scope.kind, in: scope.topic, connection: $0.key), entry: $0.value) }
     }
 
+    var scopeCount: Int { scopes.count }
+
+    /// The sorted keys of a scope if it holds responders or group members; otherwise empty. A removal can lower the
+    /// index of a scope, but never raises it.
+    func receivers(inScopeAt index: Int) -> [PresenceKey] {
+        let scope: PresenceScope = scopes.key(at: index)
+        guard scope.kind.isReceiver else { return [] }
+        return scopes[valueAt: index].keys.sorted().map { PresenceKey(scope.kind, in: scope.topic, connection: $0) }
+    }
+
     /// The sorted keys of one of the set's topics; empty if the set is empty.
     var keysOfLastTopic: [PresenceKey] {
         guard !scopes.isEmpty else { return [] }
@@ -102,7 +112,7 @@ struct LocalPresence {
 ///
 /// The set can have hundreds of thousands of entries, so it is not replaced or dropped in one step. New entries are
 /// applied as they arrive. Entries that the peer no longer has are marked as *stale*, and removed in rounds. Responders
-/// and group members go first.
+/// and group members go first, as far as the search for them has come.
 struct PeerPresence {
     /// The version of the peer's set that this node has. It is 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
@@ -111,8 +121,10 @@ struct PeerPresence {
     private var stale = PresenceSet()
     /// The rest of the topic whose stale entries are being removed.
     private var nextStale = Deque<PresenceKey>()
-    /// False once a search of `stale` has found the last responder or group member.
-    private var mayHaveStaleReceivers = false
+    /// How many scopes at the start of `stale` have not been searched for responders and group members yet.
+    private var unsearchedScopes = 0
+    /// The rest of the scope whose responders or group members are being removed.
+    private var nextReceivers = Deque<PresenceKey>()
     /// While the peer sends its whole set, the entries of `set` that it has not repeated yet; otherwise nil.
     private var unrepeated: PresenceSet?
     /// Presence entries that arrived too early, keyed by topic name. Each one depends on a change to its topic that
@@ -127,6 +139,7 @@ struct PeerPresence {
     ///
     /// Stale and unrepeated entries must not keep out the new ones, so up to this many of them do not count.
     static let entryLimit = 524_288
+    private static let searchedScopesPerRound = 65_536
 
     /// Checks that `changes` can be applied: this copy of the peer's presence set must be at version `base`. If so,
     /// advances `version` by one for each change, and returns the changes. The caller must then apply them. Otherwise
@@ -184,7 +197,8 @@ struct PeerPresence {
     }
 
     private mutating func markStale(_ entries: PresenceSet) {
-        (stale, nextStale, unrepeated, mayHaveStaleReceivers) = (entries, [], nil, true)
+        (stale, nextStale, unrepeated) = (entries, [], nil)
+        (unsearchedScopes, nextReceivers) = (entries.scopeCount, [])
     }
 
     /// Unmarks up to `count` stale entries, and returns their sorted keys. The caller must remove the entries.
@@ -200,10 +214,20 @@ struct PeerPresence {
 
     /// Like ``unmarkStale(count:)``, for the stale entries that the nodes route messages to.
     mutating func unmarkStaleReceivers(count: Int) -> [PresenceKey] {
-        guard mayHaveStaleReceivers else { return [] }
-        let keys: [PresenceKey] = stale.entries(ofKinds: { $0.isReceiver }).prefix(count).map { $0.key }
-        mayHaveStaleReceivers = keys.count == count
-        for key in keys { _ = unmarkIfStale(key) }
+        var keys: [PresenceKey] = []
+        var budget = Self.searchedScopesPerRound
+        while keys.count < count {
+            if let key = nextReceivers.popFirst() {
+                if unmarkIfStale(key) { keys.append(key) }
+                continue
+            }
+            unsearchedScopes = min(unsearchedScopes, stale.scopeCount)
+            guard unsearchedScopes > 0, budget > 0 else { break }
+            unsearchedScopes -= 1
+            budget -= 1
+            nextReceivers = Deque(stale.receivers(inScopeAt: unsearchedScopes))
+        }
+        if nextReceivers.isEmpty { nextReceivers = [] }
         return keys.sorted()
     }
 

@@ -117,6 +117,20 @@ struct LargePresenceTests {
         #expect(memberCount == Self.size)
     }
 
+    @Test("is not searched for responders in one step")
+    func searchInRounds() throws {
+        let worker = PresenceKey(.responder, in: try TopicName("jobs"), connection: "worker")
+        let members: [PresenceKey] = try (0..<70_000).map { (number: Int) in
+            PresenceKey(.member, in: try TopicName("rooms/\(number)"), connection: "member")
+        }
+        var receiver = PresenceAnnouncements(node: NodeID(rawValue: 2))
+        for item in wholeSet(([worker] + members).map { join($0) }) { _ = merge(item, into: &receiver) }
+        let first: [PresenceKey] = receiver.drop(peer).map(\.key)
+        let second: [PresenceKey] = receiver.removeStale().map(\.key)
+        #expect(!first.contains(worker))
+        #expect(second.contains(worker))
+    }
+
     @Test("is not sent again while it is still on its way")
     func slowPeer() {
         var bench = bench()
