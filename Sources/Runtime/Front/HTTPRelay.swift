@@ -64,8 +64,16 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// megabytes of input can arrive at once when a client closes its side of the connection.
     private static let bytesAtOnce = TransientReceiveAllocator.most
 
+    /// The approximate memory of a connection's channel, HTTP handlers and tasks, in bytes.
+    static let handlerBytes = 20 << 10
+    /// The approximate memory of a running request without its data, in bytes. Measured: 4 to 13 KB.
+    static let requestBytes = 8 << 10
+
+    /// The approximate memory that the connection uses for HTTP, in bytes.
+    var byteCount: Int { Self.handlerBytes + (responses < requests ? Self.requestBytes : 0) + heldBytes }
+
     /// The approximate memory of the requests that are not answered yet, in bytes.
-    var heldBytes: Int { unansweredBytes + held.readableBytes }
+    private var heldBytes: Int { unansweredBytes + held.readableBytes }
 
     private enum Stage {
         case relaying
@@ -195,6 +203,13 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     }
 
     private func step() {
+        // The sniffer has checked the first request too, but thousands of relays may have waited for a turn since.
+        if responses >= requests, held.readableBytes > 0, let context, let loop = front.confined,
+            loop.mustRefuseHTTPRequest(isFirst: stream == nil)
+        {
+            ignoreRequests()
+            return loop.evict(context.channel)
+        }
         if stream == nil, let context { startHandlers(context) }
         if exchange(&isDecisionDue, with: false) { decide() }
         relay()

@@ -5,6 +5,8 @@ import NIOCore
 final class SessionlessChannels {
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
 
+    var count: Int { channels.count }
+
     var all: [any Channel] { channels.values.map(\.channel) }
 
     /// Tracks a channel and its permit until the connection closes or becomes a ``ClientConnection``.

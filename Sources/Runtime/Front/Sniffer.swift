@@ -64,6 +64,12 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
 
     func close() { transport?.close() }
 
+    private func evict() {
+        loop.countEviction(of: nil, on: transport?.descriptor)
+        stopSniffing()
+        close()
+    }
+
     func socketClosed(wasReset: Bool, permit: ConnectionPermit) {
         permit.end()
         end()
@@ -109,9 +115,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
         // Check for a memory shortage before passing the input to the HTTP handlers. Once the handlers hold the input,
         // closing the connection does not free it immediately.
         if loop.mustRefuseInput(holding: received.count + bytes.count, unfinished: received.count) {
-            loop.countEviction(of: nil, on: transport?.descriptor)
-            stopSniffing()
-            return close()
+            return evict()
         }
         // The HTTP headers can only end at a line break, so parse only when one arrives. Otherwise a slow client would
         // cause a full parse every few bytes.
@@ -211,6 +215,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler, SocketReade
     }
 
     private func handToHTTP(_ input: UnsafeRawBufferPointer) {
+        guard !loop.mustRefuseHTTPRequest(isFirst: true) else { return evict() }
         if case .bare(let socket) = transport { socket.moveToChannel(with: [self]) }
         replace(with: HTTPRelay(front: loop.port, shared: shared, isSecure: isSecure), passing: input)
     }

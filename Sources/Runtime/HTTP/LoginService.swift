@@ -164,9 +164,9 @@ final class LoginService: Sendable {
     /// Returns whether the node can afford a password check. Kills the workers of queries if that makes enough room.
     private func makeRoomForCheck() -> Bool {
         guard let limit = memoryLimit else { return true }
-        // A check may take the node to 125% of its limit. A default container allows 133%, but it also counts kernel
-        // memory that the node does not measure. A node that is within its limit always checks passwords, or else
-        // nobody could log in to a very small node.
+        // A check may take the node to 125% of its limit. A default container allows 133%, but other memory can grow
+        // during the check. A node that is within its limit always checks passwords, or else nobody
+        // could log in to a very small node.
         let peak: Int = MemoryEmergency(limit: limit).ceiling
         let level: Int = max(limit, peak - PasswordHash.memoryBytes) - SocketMemory.lastTotal
         // The allocator may still hold the memory of the previous check. That matters only if room is scarce.

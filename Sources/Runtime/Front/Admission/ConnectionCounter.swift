@@ -12,9 +12,15 @@ final class ConnectionCounter: Sendable {
     func count(of address: NetworkAddress) -> Int { addresses.withLock { $0[address] ?? 0 } }
 
     /// Counts a new connection. Returns the new total.
-    func enter() -> Int { open.add(1, ordering: .relaxed).newValue }
+    func enter() -> Int {
+        SocketMemory.countConnections(1)
+        return open.add(1, ordering: .relaxed).newValue
+    }
 
-    func leave() { open.subtract(1, ordering: .relaxed) }
+    func leave() {
+        SocketMemory.countConnections(-1)
+        open.subtract(1, ordering: .relaxed)
+    }
 
     /// Counts a new connection from an address. Returns the new count for that address.
     func enter(_ address: NetworkAddress) -> Int {

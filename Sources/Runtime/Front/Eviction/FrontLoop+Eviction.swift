@@ -28,8 +28,14 @@ struct EvictionCandidate: Sendable {
 extension FrontLoop {
     /// The approximate memory of an idle connection, in bytes.
     private static let idleBytes = 4_096
-    /// The node never refuses a connection's input while that input uses fewer bytes than this, even if memory is
-    /// critically short. Unused buffer space counts too, and decompressing a message counts as 48 KiB.
+    /// Like `idleBytes`, but with the kernel's memory for the socket.
+    private static let connectionBytes = idleBytes + SocketMemory.baseBytes
+    /// A loop may have this many HTTP connections in any shortage, so that operators can reach a quiet, full node.
+    private static let reservedHTTPConnections = 16
+    /// The node accepts connections in any shortage, as long as their sockets take at most this many bytes.
+    private static let reservedSocketBytes = 256 * SocketMemory.baseBytes
+    /// Input that uses fewer bytes than this is refused only as a last resort, above the ``MemoryEmergency/ceiling``.
+    /// Unused buffer space counts too, and decompressing a message counts as 48 KiB.
     private static let smallInputBytes = 4_096
     /// In a critical shortage, a delivery that cannot be sent yet must keep fewer bytes than this.
     private static let smallDeliveryBytes = 1_024
@@ -48,7 +54,7 @@ extension FrontLoop {
             guard client.stage != .closed, let connection = client.connection,
                 let session = memory(of: connection, branches: client.branchConnections)
             else { continue }
-            var bytes = Self.idleBytes + session.bytes + client.heldBytes
+            var bytes = Self.connectionBytes + session.bytes + client.heldBytes
             bytes += client.transport?.descriptor.map(SocketMemory.bytes) ?? 0
             if case .channel(let context) = client.transport { bytes += tlsBytes(of: context.channel) }
             let memory = ConnectionMemory(user: session.user, address: client.address, bytes: bytes)
@@ -56,14 +62,14 @@ extension FrontLoop {
                 EvictionCandidate(id: ObjectIdentifier(client), target: .client(connection), memory: memory))
         }
         for socket in poller.clientSockets where socket.reader is Sniffer {
-            let bytes = Self.idleBytes + SocketMemory.bytes(of: socket.descriptor)
+            let bytes = Self.connectionBytes + SocketMemory.bytes(of: socket.descriptor)
             let memory = ConnectionMemory(user: "", address: socket.peer?.subscriber, bytes: bytes)
             let target = EvictionTarget.socket(NIOLoopBound(socket, eventLoop: eventLoop))
             candidates.append(EvictionCandidate(id: ObjectIdentifier(socket), target: target, memory: memory))
         }
         for channel in sessionlessChannels.all {
             let relay = try? channel.pipeline.syncOperations.handler(type: HTTPRelay.self)
-            var bytes = Self.idleBytes + (relay?.heldBytes ?? 0) + channel.unsentBytes + tlsBytes(of: channel)
+            var bytes = Self.connectionBytes + (relay?.byteCount ?? 0) + channel.unsentBytes + tlsBytes(of: channel)
             bytes += channel.descriptor.map(SocketMemory.bytes) ?? 0
             let address = NetworkAddress(channel.remoteAddress)?.subscriber
             let memory = ConnectionMemory(user: "", address: address, bytes: bytes)
@@ -304,8 +310,34 @@ extension FrontLoop {
     func mustRefuseInput(holding byteCount: Int, unfinished: @autoclosure () -> Int) -> Bool {
         // Check how much memory the input uses, not how many bytes arrived. One small read can decompress to a
         // megabyte.
-        guard byteCount >= Self.smallInputBytes, isInEmergency(afterBuffering: byteCount),
+        guard byteCount >= Self.smallInputBytes else { return byteCount > 0 && mustRefuse(smallAmount: byteCount) }
+        guard isInEmergency(afterBuffering: byteCount),
             bufferGuard?.isCritical == true || unfinished() >= EvictionOrder.largeBytes
+        else { return false }
+        warn(.memoryEmergency)
+        return true
+    }
+
+    /// Returns whether the node has no memory for a socket that it has just accepted. If so, the caller must close it.
+    func mustRefuseSocket() -> Bool { mustRefuse(smallAmount: Self.connectionBytes) }
+
+    /// A few KiB matter only if many connections take them at once, and the system may soon kill the node.
+    private func mustRefuse(smallAmount byteCount: Int) -> Bool {
+        guard isInEmergency(afterBuffering: byteCount), bufferGuard?.isExhausted == true,
+            SocketMemory.baseTotal > Self.reservedSocketBytes
+        else { return false }
+        warn(.memoryEmergency)
+        return true
+    }
+
+    /// Returns whether the node has no memory for an HTTP request. If so, the caller must close the connection.
+    ///
+    /// - Parameter isFirst: whether the connection has no handlers yet. Such a request is refused before the shortage
+    ///   is critical, because the handlers allocate much of their memory later, on other threads.
+    func mustRefuseHTTPRequest(isFirst: Bool) -> Bool {
+        guard sessionlessChannels.count > Self.reservedHTTPConnections,
+            isInEmergency(afterBuffering: isFirst ? HTTPRelay.handlerBytes : HTTPRelay.requestBytes),
+            isFirst || bufferGuard?.isCritical == true
         else { return false }
         warn(.memoryEmergency)
         return true
@@ -398,7 +430,7 @@ extension FrontLoop {
         if case .channel(let context) = client.transport { closeAtOnce(context.channel) } else { client.closeNow() }
     }
 
-    private func evict(_ channel: any Channel) {
+    func evict(_ channel: any Channel) {
         if let client = try? channel.pipeline.syncOperations.handler(type: ClientConnection.self) {
             return evict(client)
         }

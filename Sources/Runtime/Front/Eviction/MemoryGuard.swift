@@ -34,10 +34,11 @@ package struct MemoryGuard: Sendable {
             (self.resident, self.inUse, self.includesSockets) = (resident, inUse, includesSockets)
         }
 
-        /// Measures this process, including the kernel's buffers for its sockets.
+        /// Measures this process, including the kernel's memory for its sockets.
         package static let process = Gauge(
-            resident: { Int(clamping: ProcessUsage.memory) + SocketMemory.recentTotal() },
-            inUse: { MemoryGuard.trimHeap() + SocketMemory.measureTotal() }, includesSockets: true)
+            resident: { Int(clamping: ProcessUsage.memory) + SocketMemory.baseTotal + SocketMemory.recentBuffers() },
+            inUse: { MemoryGuard.trimHeap() + SocketMemory.baseTotal + SocketMemory.measureBuffers() },
+            includesSockets: true)
     }
 
     private let mailbox = DiskMailbox<LoopSurvey.Event>()

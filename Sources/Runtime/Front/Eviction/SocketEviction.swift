@@ -58,7 +58,7 @@ final class SocketEviction {
         // Finding the sockets takes longer than resetting them. So free enough to last until the next search ends.
         let margin = isFlooded ? SocketMemory.lastInput / 2 : limit / 8
         let chosen = EvictionOrder.choose(
-            among: sockets.map(\.memory), freeing: SocketMemory.lastTotal - room + margin, reserve: limit / 32)
+            among: sockets.map(\.memory), freeing: SocketMemory.lastBuffers - room + margin, reserve: limit / 32)
         var (count, openCount) = (0, 0)
         for index in chosen {
             // The descriptor's owner may have closed it meanwhile. A duplicate cannot change after the check.
@@ -72,7 +72,7 @@ final class SocketEviction {
             }
             close(duplicate)
         }
-        _ = SocketMemory.measureTotal()
+        _ = SocketMemory.measureBuffers()
         if openCount > 0 { countResets(openCount) }
         return count
     }

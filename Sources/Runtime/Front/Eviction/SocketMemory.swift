@@ -3,19 +3,23 @@ import Glibc
 import Model
 import Synchronization
 
-/// Measures the memory that the kernel uses for the socket buffers of this process.
+/// Measures the memory that the kernel uses for the sockets of this process, and for their buffers.
 ///
-/// These buffers are not part of the resident memory, but they count toward a container's limit. One client that does
-/// not read can make the kernel hold several MiB.
+/// This memory is not part of the resident memory, but it counts toward a container's limit. One client that does not
+/// read can make the kernel hold several MiB.
 enum SocketMemory {
+    /// The kernel's memory for a connection with empty buffers: its TCP state, inode, file and epoll entry. On x86-64,
+    /// their sizes in `/proc/slabinfo` add up to about 3,900 bytes.
+    static let baseBytes = 4_096
     /// Less output than this is not worth freeing, because the socket itself takes about as much memory.
     static let smallBytes = 4_096
     /// While all TCP sockets of the machine together use less than this, measuring is not worth its cost: 4 MiB.
     private static let negligibleBytes = 4 << 20
-    /// ``recentTotal()`` can reuse a measurement for this many times its duration.
+    /// ``recentBuffers()`` can reuse a measurement for this many times its duration.
     private static let reuseFactor = 50
 
     private static let highestDescriptor = Atomic<CInt>(0)
+    private static let connections = Atomic(0)
     private static let total = Atomic(0)
     private static let input = Atomic(0)
     /// The value of `machineBytes` when `total` was measured.
@@ -25,10 +29,19 @@ enum SocketMemory {
     /// Makes sure that later totals include this descriptor.
     static func include(_ descriptor: CInt) { highestDescriptor.max(descriptor, ordering: .relaxed) }
 
+    /// Call this with 1 for each new connection, and with -1 when it ends.
+    static func countConnections(_ change: Int) { connections.add(change, ordering: .relaxed) }
+
+    /// The ``baseBytes`` of all connections.
+    static var baseTotal: Int { connections.load(ordering: .relaxed) * baseBytes }
+
+    /// The memory of all sockets in bytes, with their buffers as they were last measured.
+    static var lastTotal: Int { baseTotal + lastBuffers }
+
     /// A range that contains the descriptors of all clients' sockets.
     static var descriptors: ClosedRange<CInt> { 0...highestDescriptor.load(ordering: .relaxed) }
 
-    /// How many bytes all sockets may use before they take the node above ``MemoryEmergency/threshold``. They may
+    /// How many bytes all buffers may use before they take the node above ``MemoryEmergency/threshold``. They may
     /// always use a little, or else a node that is full of topics could send nothing.
     ///
     /// - Parameters:
@@ -36,7 +49,7 @@ enum SocketMemory {
     ///   - isFlooded: if true, the room ends at `limit` instead, which leaves more time to react.
     static func room(within limit: Int, isFlooded: Bool = false) -> Int {
         let level = isFlooded ? limit : MemoryEmergency(limit: limit).threshold
-        return max(level - Int(clamping: ProcessUsage.memory), limit / 16)
+        return max(level - Int(clamping: ProcessUsage.memory) - baseTotal, limit / 16)
     }
 
     /// The memory of one socket's buffers, in bytes; 0 if the descriptor is not a socket.
@@ -67,24 +80,24 @@ enum SocketMemory {
     }
 
     /// The result of the last measurement, in bytes.
-    static var lastTotal: Int { total.load(ordering: .relaxed) }
+    static var lastBuffers: Int { total.load(ordering: .relaxed) }
 
-    /// The part of ``lastTotal`` that is unread input, in bytes.
+    /// The part of ``lastBuffers`` that is unread input, in bytes.
     static var lastInput: Int { input.load(ordering: .relaxed) }
 
-    /// Like ``measureTotal()``, but reuses a recent result unless the machine's sockets have grown since.
-    static func recentTotal() -> Int {
+    /// Like ``measureBuffers()``, but reuses a recent result unless the machine's sockets have grown since.
+    static func recentBuffers() -> Int {
         let isRecent = LinkClock.now() < nextMeasurement.withLock { $0 }
-        return isRecent && machineGrowth ?? 0 < negligibleBytes ? lastTotal : measureTotal()
+        return isRecent && machineGrowth ?? 0 < negligibleBytes ? lastBuffers : measureBuffers()
     }
 
-    /// Whether all sockets together use more than `byteCount` bytes. Measures them only if the machine's sockets have
+    /// Whether all buffers together use more than `byteCount` bytes. Measures them only if the machine's sockets have
     /// grown or shrunk enough to change the answer.
     static func exceeds(_ byteCount: Int) -> Bool {
-        guard let growth = machineGrowth else { return recentTotal() > byteCount }
-        let last = lastTotal
+        guard let growth = machineGrowth else { return recentBuffers() > byteCount }
+        let last = lastBuffers
         let isUncertain = abs(growth) >= negligibleBytes && (last + growth > byteCount) != (last > byteCount)
-        return (isUncertain ? measureTotal() : last) > byteCount
+        return (isUncertain ? measureBuffers() : last) > byteCount
     }
 
     /// Resets a TCP connection, which frees its buffers at once. The descriptor stays open. Its owner sees the same
@@ -96,10 +109,10 @@ enum SocketMemory {
         _ = connect(descriptor, &nowhere, socklen_t(MemoryLayout<sockaddr>.size))
     }
 
-    /// Returns the memory of all sockets, in bytes. This can take one system call for each descriptor.
+    /// Returns the memory of all buffers, in bytes. This can take one system call for each descriptor.
     ///
     /// Other threads may close and reuse descriptors meanwhile. That is harmless, because the call changes nothing.
-    static func measureTotal() -> Int {
+    static func measureBuffers() -> Int {
         let start = LinkClock.now()
         var (sum, unread) = (0, 0)
         let ofMachine = machineBytes

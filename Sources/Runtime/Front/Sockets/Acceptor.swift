@@ -111,6 +111,11 @@ final class ListenerService: Sendable {
             return permit.end()
         }
         loop.counters[.accepted] += 1
+        guard !loop.mustRefuseSocket() else {
+            loop.countEviction(of: nil, on: descriptor)
+            close(descriptor)
+            return permit.end()
+        }
         let buffer = receiveBudget.map { ReceiveBuffer(budget: $0) }
         let socket = BareSocket(descriptor, from: peer, permit: permit, receiveBuffer: buffer, loop: loop)
         let sniffer = Sniffer(loop: loop, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP)
