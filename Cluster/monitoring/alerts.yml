@@ -34,6 +34,14 @@ groups:
           summary: "{{ $labels.instance }} refuses messages"
           description: "Its disk is full, slow or broken, or it is out of memory or stopping. `/readyz` returns the reason."
 
+      - alert: RoostDiskLow
+        expr: roost_disk_low == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is low on disk space, and limits how much each user may write"
+          description: "Delete large topics, shorten their retention, or enlarge the disk."
+
       - alert: RoostDiskFilling
         expr: roost_disk_free_bytes / roost_disk_size_bytes < 0.1
         for: 5m

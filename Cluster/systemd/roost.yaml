@@ -94,6 +94,8 @@ data: /var/lib/roost
 #  message-bytes: 1048576
 #  # Above this much memory (example), the node closes the connections that use the most. Default: 3/4 of the machine's.
 #  memory-bytes: 6442450944
+#  # Once only this much of the disk is free, each user may write only a share of the rest.
+#  disk-headroom-percent: 20
 #  connections: 100000
 #  connections-per-address: 10000
 #  exempt-addresses: [127.0.0.0/8, "::1/128"]

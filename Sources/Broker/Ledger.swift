@@ -32,6 +32,10 @@ package protocol Ledger: AnyObject {
     /// Like ``publish(_:)``, but appends the results to an array that the caller can reuse.
     func publish(_ drafts: [Draft], into results: inout [Result<Receipt, Refusal>])
 
+    /// Counts a write against a user's share of the disk. Returns a refusal if the disk is low on space and the share
+    /// is used up. A message with a ``Draft/account`` needs no such call: it is counted when it is published.
+    func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal?
+
     /// Creates a topic.
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal>
 
@@ -185,6 +189,9 @@ extension Ledger {
     /// By default, a node has no memory limit.
     package var isOutOfMemory: Bool { false }
 
+    /// By default, a disk is never low on space.
+    package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? { nil }
+
     /// By default, a node never stalls.
     package var fenceReason: String? { nil }
 
@@ -205,6 +212,11 @@ extension Ledger {
 
     /// The default does nothing, so new messages always wake the event loop.
     package func suspendWakeups() {}
+
+    /// Like ``admitWrite(ofBytes:from:)``, for the account of `principal`. Admins are always admitted.
+    func admitWrite(ofBytes bytes: Int, for purpose: DiskAccount.Purpose, by principal: Principal) -> Refusal? {
+        principal.diskAccount(for: purpose).flatMap { admitWrite(ofBytes: bytes, from: $0) }
+    }
 
     /// Publishes a message to a system topic. If the topic does not exist, creates it first.
     func write(_ draft: Draft, creating topic: TopicCreation) -> Result<Receipt, Refusal> {

@@ -144,6 +144,7 @@ let refusals: [Refusal] = {
         .requestFailed(.nodeBusy), .traceLimit(3), .consumerGroupLimit(3, isPerTopic: true),
         .draining, .unavailable("the disk is full"), .memberUnknown("node-9"), .memberNeeded("it lives"),
         .scheduleUnknown("s"), .scheduleLimit(.ids), .backupUnderWay("since noon"), .internal("broken"),
+        .diskShareUsedUp,
     ]
     for refusal in all {
         switch refusal {
@@ -152,7 +153,7 @@ let refusals: [Refusal] = {
             .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden, .subscriptionLimit,
             .queryWrong, .tableUnknown, .queryLimit,
             .queryShare, .queryQueueLimit, .presenceLimit, .groupLimit, .traceLimit, .requestFailed, .draining,
-            .unavailable, .consumerGroupLimit,
+            .unavailable, .consumerGroupLimit, .diskShareUsedUp,
             .memberUnknown, .memberNeeded, .scheduleUnknown, .scheduleLimit, .backupUnderWay, .internal:
             break
         }

@@ -189,12 +189,13 @@ def test_a_node_with_a_full_disk_does_not_acknowledge_replicated_messages(troubl
 
 
 @contextmanager
-def small_data_directory(node):
-    """Gives a node a data directory that holds only 8 MiB and survives restarts. Yields a command prefix with which
+def small_data_directory(node, mebibytes=8):
+    """Gives a node a data directory that holds only this much and survives restarts. Yields a command prefix with which
     other commands can access the directory."""
     if os.geteuid() != 0:
         pytest.skip("mounting a file system needs root")
-    mount = f'mkdir -p "{node.data}" && mount -t tmpfs -o size=8m tmpfs "{node.data}" && echo mounted && exec sleep infinity'
+    mount = f'mkdir -p "{node.data}" && mount -t tmpfs -o size={mebibytes}m tmpfs "{node.data}"'
+    mount += " && echo mounted && exec sleep infinity"
     keeper = subprocess.Popen(["unshare", "--mount", "sh", "-c", mount], stdout=subprocess.PIPE, text=True)
     inside = ["nsenter", "--mount", "--target", str(keeper.pid)]
     plain = node.command

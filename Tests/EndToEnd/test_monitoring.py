@@ -107,6 +107,7 @@ def test_alerts_fire_for_a_killed_node_and_not_for_a_healthy_cluster(measured, t
 TROUBLE = {
     "RoostPartition": ("roost_members", 'state="alive"', "1+0x120"),
     "RoostNotAccepting": ("roost_accepting", "", "0+0x120"),
+    "RoostDiskLow": ("roost_disk_low", "", "1+0x120"),
     "RoostDiskFilling": ("roost_disk_free_bytes", "", "1000000+0x120"),
     "RoostDiskDamaged": ("roost_log_damaged_parts_total", "", "0+0x100 1+0x19"),
     "RoostRepairStalled": ("roost_log_stretches_missing", "", "2+0x120"),

@@ -416,6 +416,11 @@ package struct AccessPolicy: Equatable, Sendable {
 }
 
 extension Principal {
+    /// The account that pays for this principal's writes; nil for an admin, whom no share of the disk limits.
+    package func diskAccount(for purpose: DiskAccount.Purpose) -> DiskAccount? {
+        roles.contains(AccessPolicy.admin) ? nil : DiskAccount(purpose, user: user, isForeign: isForeign)
+    }
+
     /// Returns the user groups for a new topic that this principal creates for `owner`.
     ///
     /// Normally, the topic gets the creator's groups. But if the owner is another user, the topic gets only the groups

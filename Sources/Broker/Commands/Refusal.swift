@@ -78,6 +78,8 @@ package indirect enum Refusal: Error, Equatable, Sendable {
     case scheduleUnknown(String)
     /// The cluster or the user has too many schedules, or has created too many recently.
     case scheduleLimit(Schedule.Limit)
+    /// The disk is low on space, and the user has written too much.
+    case diskShareUsedUp
     /// An error that the client did not cause. The text says what failed and contains nothing private.
     case `internal`(String)
 
@@ -108,7 +110,7 @@ package indirect enum Refusal: Error, Equatable, Sendable {
         case .memberNeeded: "MEMBER_NEEDED"
         case .backupUnderWay: "BACKUP_UNDER_WAY"
         case .scheduleUnknown: "SCHEDULE_NOT_FOUND"
-        case .scheduleLimit: "RATE_LIMIT_EXCEEDED"
+        case .scheduleLimit, .diskShareUsedUp: "RATE_LIMIT_EXCEEDED"
         case .unavailable, .internal: "INTERNAL_ERROR"
         }
     }
@@ -163,6 +165,9 @@ package indirect enum Refusal: Error, Equatable, Sendable {
             reason
         case .scheduleUnknown(let id): "you have no schedule \"\(id)\""
         case .scheduleLimit(let limit): Self.sentence(limit)
+        case .diskShareUsedUp:
+            "this node's disk is almost full, and you have used your daily share of the rest: write less, delete "
+                + "large topics or shorten their retention, or enlarge the disk (limits.disk-headroom-percent)"
         case .internal(let reason): reason
         }
     }

@@ -96,6 +96,11 @@ final class ConsumerLifecycle {
             source: session.session, messageID: "will/\(session.session)/\(turn.nextNumber())",
             timeToLive: message.timeToLive, payload: message.payload,
             metadata: MessageMetadata(contentType: message.contentType, headers: message.headers))
+        // Count the will now. Refusing it when it is due would keep its client from reconnecting.
+        let (bytes, principal) = (
+            draft.memorySize * (draft.isRetained ? 2 : 1), context.sessions[sessionIndex].principal
+        )
+        if let refusal = context.ledger.admitWrite(ofBytes: bytes, for: .wills, by: principal) { throw refusal }
         return StoredWill(draft: draft, delay: will.delay, generation: topic.generation)
     }
 

@@ -22,7 +22,9 @@ final class DeadLetterWriter {
     init(context: ShardContext) { self.context = context }
 
     /// Writes a message to the dead-letter topic after a group has stopped retrying it.
-    func write(_ work: GroupDispatcher.Work, of key: GroupKey, _ turn: inout Turn) -> Outcome {
+    ///
+    /// - Parameter creator: the user who created the group, and whose share of the disk the dead letter uses.
+    func write(_ work: GroupDispatcher.Work, of key: GroupKey, creator: String, _ turn: inout Turn) -> Outcome {
         // The dead-letter topic is named `$dead/` plus the original topic's name. If that name is too long, write no
         // dead letter; the message stays in the original topic. This can happen only if an older version of Roost
         // created the group. Newer versions check the length when a client joins.
@@ -42,9 +44,10 @@ final class DeadLetterWriter {
             source: "",
             messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= context.settings.textBytes
                 ? "\(key.name)/\(work.partition)/\(work.offset)" : nil, timeToLive: nil,
-            payload: Self.letter(key, work, message), isAwaited: false)
+            payload: Self.letter(key, work, message), isAwaited: false,
+            account: DiskAccount(.deadLetters, user: creator))
         switch context.ledger.publish([draft]).first {
-        case .failure(.unavailable)?: return .refused
+        case .failure(.unavailable)?, .failure(.diskShareUsedUp)?: return .refused
         case .failure?: return .failed
         case .success?, nil: return .written
         }

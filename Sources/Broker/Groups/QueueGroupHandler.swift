@@ -146,7 +146,8 @@ final class QueueGroupHandler {
         if !letters.isEmpty { nextDeadLettersAt = turn.now.monotonic + Self.deadLetterPause }
         var failedCount = 0
         for (key, work) in letters where groups.contains(key) {
-            switch groups.isWaitingToRetry(key) ? .refused : deadLetters.write(work, of: key, &turn) {
+            let creator = groups.creator(of: key)
+            switch groups.isWaitingToRetry(key) ? .refused : deadLetters.write(work, of: key, creator: creator, &turn) {
             case .written: groups.deadLetterWritten(of: key, &turn)
             case .failed:
                 groups.keepDeadLetter(work, of: key)

@@ -865,6 +865,9 @@ package struct QueueGroups {
     /// Whether the group's record shows that another node has deleted this generation of the topic.
     func isSuperseded(_ key: GroupKey, generation: UInt32) -> Bool { (records[key]?.generation ?? 0) > generation }
 
+    /// The user who created a group; empty if that user is anonymous or unknown.
+    func creator(of key: GroupKey) -> String { records[key]?.user ?? "" }
+
     /// Returns a refusal if creating this group would exceed a limit on the number of groups. An existing group is
     /// never refused.
     ///

@@ -110,7 +110,8 @@ final class Publisher {
             return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
         }
         if level.waits { context.sessions[sessionIndex].deferReply() }
-        batch.drafts.append(draft(of: publish, to: definition, level, sessionIndex))
+        let account = context.sessions[sessionIndex].principal.diskAccount(for: .messages)
+        batch.drafts.append(draft(of: publish, to: definition, level, account: account, sessionIndex))
         batch.entries.append(entry)
     }
 
@@ -131,7 +132,14 @@ final class Publisher {
                 (publish.key, publish.payload, row) = (message.key, message.payload, draft)
             } catch { return batch.refuse(entry, error) }
         }
-        var draft = draft(of: publish, to: definition, entry.acknowledgement, row: row, sessionIndex)
+        var account = context.sessions[sessionIndex].principal.diskAccount(for: .messages)
+        // A retained message is stored twice. Count both records at once, so that the node stores both or neither.
+        if row == nil, publish.headers.contains(RetainedMessage.marker), let payer = account.take(),
+            let refusal = context.ledger.admitWrite(ofBytes: 2 * publish.recordBytes, from: payer)
+        {
+            return batch.refuse(entry, refusal)
+        }
+        var draft = draft(of: publish, to: definition, entry.acknowledgement, row: row, account: account, sessionIndex)
         if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
             draft = draft.with(governingTopics: ScheduleReport.audience(of: draft.payload)?.topics)
         }
@@ -155,7 +163,7 @@ final class Publisher {
 
     private func draft(
         of publish: Command.Publish, to definition: TopicDefinition?, _ level: Acknowledgement, row: RowDraft? = nil,
-        _ sessionIndex: SessionIndex
+        account: DiskAccount?, _ sessionIndex: SessionIndex
     ) -> Draft {
         let foreignWriter = row == nil ? nil : ForeignUser.name(of: context.sessions[sessionIndex].principal)
         return Draft(
@@ -165,7 +173,8 @@ final class Publisher {
             messageID: publish.messageID, timeToLive: publish.timeToLive, payload: publish.payload,
             needsOwnRecord: level == .replicated, isAwaited: level.waits, row: row,
             metadata: MessageMetadata(
-                contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
+                contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession),
+            account: account)
     }
 
     /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent

@@ -65,7 +65,7 @@ package final class TopicHandler {
         if !isAdmin, let refusal = context.access.unclearRuleRefusal(for: create.name) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
-        let result = context.ledger.createTopic(creation)
+        let result = write(creation, by: session.principal)
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
 
@@ -80,8 +80,8 @@ package final class TopicHandler {
         guard context.find(name, &turn) == nil else { return turn.refuse(.topicExists(name), connection, reference) }
         do throws(Refusal) {
             let creation = try creationOnFirstUse(name, toDo: .write, defaults: nil, by: principal)
-            let write = try context.ledger.createTopic(creation).get()
-            turn.answer(.topicCreated(write.definition), connection, reference)
+            let created = try write(creation, by: principal).get()
+            turn.answer(.topicCreated(created.definition), connection, reference)
         } catch {
             turn.refuse(error, connection, reference)
         }
@@ -99,9 +99,8 @@ package final class TopicHandler {
         _ turn: inout Turn
     ) throws(Refusal) -> TopicIndex {
         if let topic = context.find(name, &turn) { return topic }
-        let result = context.ledger.createTopic(
-            try creationOnFirstUse(name, toDo: action, defaults: defaults, by: context.sessions[sessionIndex].principal)
-        )
+        let principal = context.sessions[sessionIndex].principal
+        let result = write(try creationOnFirstUse(name, toDo: action, defaults: defaults, by: principal), by: principal)
         // Look for the topic even if the creation failed. Another event loop may have created it first.
         if context.find(name, &turn) == nil, context.isOutdated(name) { context.deliverUrgently(&turn) }
         if let topic = context.topics.index(of: name) { return topic }
@@ -125,7 +124,7 @@ package final class TopicHandler {
         guard let creation = try? creationOnFirstUse(name, toDo: action, defaults: defaults, by: principal) else {
             return true
         }
-        _ = context.ledger.createTopic(creation)
+        _ = write(creation, by: principal)
         return context.find(name, &turn) != nil || !context.isOutdated(name)
     }
 
@@ -166,6 +165,20 @@ package final class TopicHandler {
         return creation
     }
 
+    private func write(_ creation: TopicCreation, by principal: Principal) -> Result<TopicWrite, Refusal> {
+        if let refusal = chargeDiskShare(.creations, for: creation.preview, by: principal) { return .failure(refusal) }
+        return context.ledger.createTopic(creation)
+    }
+
+    /// Counts the creation or change of a topic against the user's share of the disk. Returns a refusal if the share is
+    /// used up. Deletions need no share, because each one follows a creation.
+    private func chargeDiskShare(
+        _ purpose: DiskAccount.Purpose, for topic: TopicDefinition, by principal: Principal
+    ) -> Refusal? {
+        let bytes = topic.groups.reduce(topic.name.text.utf8.count + topic.owner.utf8.count) { $0 + $1.utf8.count }
+        return context.ledger.admitWrite(ofBytes: bytes, for: purpose, by: principal)
+    }
+
     private func defaultPermission(under reservation: TopicReservation?) -> PermissionMask {
         reservation?.permission(nodeDefault: context.settings.defaultPermission) ?? context.settings.defaultPermission
     }
@@ -192,7 +205,11 @@ package final class TopicHandler {
             let refusal = Refusal.unavailable("this node cannot reach a majority of the cluster: try another")
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
-        let result = context.ledger.replaceTopic(context.topics[topic].definition)
+        let definition = context.topics[topic].definition
+        if let refusal = chargeDiskShare(.creations, for: definition, by: context.sessions[sessionIndex].principal) {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
+        let result = context.ledger.replaceTopic(definition)
         if case .success = result { deleteDerivedData(of: name) }
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
@@ -217,6 +234,9 @@ package final class TopicHandler {
         }
         let (definition, principal) = (context.topics[topic].definition, context.sessions[sessionIndex].principal)
         if permission != nil, let refusal = context.access.maskChangeRefusal(of: definition, for: principal) {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
+        if let refusal = chargeDiskShare(.settings, for: definition, by: principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
         let isOwner = principal.user == definition.owner && !principal.isAnonymous && !principal.isForeign

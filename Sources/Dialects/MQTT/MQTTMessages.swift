@@ -194,7 +194,7 @@ extension MQTTReason {
         case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable
         case .addressLimit, .subscriptionLimit, .presenceLimit, .groupLimit, .consumerGroupLimit, .traceLimit,
             .queryLimit, .queryShare,
-            .queryQueueLimit, .scheduleLimit:
+            .queryQueueLimit, .scheduleLimit, .diskShareUsedUp:
             self = .quotaExceeded
         case .invalidMessage, .topicExists, .rowUnknown, .notATable, .notSupported, .cursorTooOld, .queryWrong,
             .tableUnknown, .requestFailed, .memberUnknown, .memberNeeded, .backupUnderWay, .scheduleUnknown:

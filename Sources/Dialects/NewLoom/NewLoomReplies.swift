@@ -35,7 +35,7 @@ enum NewLoomReplies {
         case .draining: ("connection_error", "This node is stopping")
         case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit,
             .groupLimit, .consumerGroupLimit, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit,
-            .requestFailed:
+            .requestFailed, .diskShareUsedUp:
             ("connection_error", "Limit reached")
         }
     }

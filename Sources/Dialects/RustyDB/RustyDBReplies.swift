@@ -266,7 +266,7 @@ extension Refusal {
             .notReplicated, .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden,
             .subscriptionLimit, .queryWrong, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .presenceLimit,
             .requestFailed, .draining, .unavailable, .memberUnknown, .memberNeeded, .scheduleUnknown, .scheduleLimit,
-            .backupUnderWay, .consumerGroupLimit, .internal:
+            .backupUnderWay, .consumerGroupLimit, .diskShareUsedUp, .internal:
             nil
         }
     }

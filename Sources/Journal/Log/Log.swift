@@ -33,6 +33,8 @@ package struct Log: Sendable {
     /// The current time, which the owner sets before it appends. If it is nil, a change of retention takes effect only
     /// with the next read or compaction.
     package var appendTime: WallTime?
+    /// Whether the disk is low on space. The owner sets it, and compaction then works harder to free space.
+    package var isLowOnSpace = false
     private let openTime: WallTime?
     /// Known damage, and the records received to repair it.
     var repairs = Repairs()

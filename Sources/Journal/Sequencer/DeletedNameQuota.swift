@@ -16,14 +16,10 @@ struct DeletedNameQuota: Sendable {
     private static let day: Duration = .seconds(86_400)
 
     private let limit: Int
-    /// Each deletion moves the topic owner's entry in `debtEnds` this much further into the future. See
-    /// ``DeletedNameQuota``.
+    /// How much each deletion adds to the debt of the topic's owner.
     private let cost: Duration
-    /// The time at which each topic owner's debt reaches zero. Deleting a topic adds to the debt, and the debt shrinks
-    /// as time passes (see ``DeletedNameQuota``). A restart clears all debts.
-    private var debtEnds: [String: WallTime] = [:]
-    /// When `debtEnds` grows to this size, its paid-off debts are removed.
-    private var pruningCount = 0
+    /// The debts of the topics' owners. A restart clears them.
+    private var debts = Debts<String>()
 
     /// - Parameter limit: the memory limit for the names of deleted topics, in bytes.
     init(limit: Int) {
@@ -36,16 +32,13 @@ struct DeletedNameQuota: Sendable {
         guard transition.after == nil, let topic = transition.before, topic.generation == 1, isFull(registry) else {
             return
         }
-        debtEnds[topic.owner] = max(debtEnds[topic.owner] ?? time, time) + cost
-        guard debtEnds.count >= pruningCount else { return }
-        debtEnds = debtEnds.filter { $0.value > time }
-        pruningCount = 2 * debtEnds.count + 1_024
+        debts.charge(cost, to: topic.owner, at: time)
     }
 
     /// Whether the quota lets the user `owner` create a topic with this name. Reusing the name of a deleted topic is
     /// always allowed. The registry already stores that name, so deleting the topic again takes no extra memory.
     func allows(_ name: TopicName, for owner: String, in registry: Registry, at now: WallTime) -> Bool {
-        guard let end = debtEnds[owner], end >= now + Self.day else { return true }
+        guard debts.owes(owner, atLeast: Self.day, at: now) else { return true }
         return !isFull(registry) || registry.ended(name) > 0
     }
 

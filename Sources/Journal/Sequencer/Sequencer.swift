@@ -39,6 +39,8 @@ package struct Sequencer: Sendable {
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
+    /// Limits the writes of each user while the disk is low on space. Records from peers are still accepted.
+    package var diskShares = DiskShares()
 
     package init(start: SequencerStart, settings: SequencerSettings = SequencerSettings()) {
         origin = start.origin
@@ -135,9 +137,13 @@ package struct Sequencer: Sendable {
         if let key, let known, let duplicate = recent.duplicate(of: key) {
             return .success(known.asRepeat(sequence: duplicate))
         }
-        // A duplicate is never refused, because its publisher must learn that the original was stored.
+        // A shortage of memory does not stop a duplicate: its publisher must learn that the original was stored.
         if known == nil, indexShortage.stops(topic) { return refuse(draft, to: topic, because: .indexFull) }
         if known == nil, memoryPressure.stops(draft) { return refuse(draft, to: topic, because: .outOfMemory) }
+        let account = diskShares.freeBytesInShortage == nil || topic.durability == .memory ? nil : draft.account
+        if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
+            return refuse(draft, to: topic, because: .diskShareUsedUp)
+        }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
@@ -160,6 +166,7 @@ package struct Sequencer: Sendable {
             expiry: draft.timeToLive.map { time.wall + $0 },
             payload: draft.payload, row: change?.version, formerPayload: change?.formerPayload, metadata: draft.metadata
         )
+        if let account { diskShares.charge(message.memorySize, to: account, at: wall) }
         let copyTime = known.map { timeOfCopy(of: $0, at: time) } ?? time
         append(
             .message(message), slot: Slot(of: topic.name), durability: topic.durability, time: copyTime,
@@ -770,5 +777,14 @@ extension Receipt {
     ///   stored.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
+    }
+}
+
+extension Draft {
+    /// Whether the message deletes a row, and adds neither headers nor readers. It frees space, so a used-up share of
+    /// the disk does not stop it.
+    fileprivate var onlyDeletesRow: Bool {
+        guard endsRow, case .kept? = row?.readers else { return false }
+        return metadata?.headers.isEmpty ?? true
     }
 }

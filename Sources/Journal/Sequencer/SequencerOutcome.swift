@@ -28,6 +28,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case outOfMemory
     /// The log's index has no memory for another message of this topic.
     case indexFull
+    /// The disk is low on space, and the publisher has used up its share (``DiskShares``).
+    case diskShareUsedUp
     /// The user has deleted too many topics, and must wait before creating a topic with a new name.
     case tooManyDeletions
     /// The name belongs to a recently deleted private topic (``HeldNames``).

@@ -111,6 +111,8 @@ package final class Draft: Sendable {
     package let governingTopics: [TopicName]
     /// The row data if the topic is a table; nil otherwise.
     package let row: RowDraft?
+    /// Whose share of the disk the message uses; nil if no share limits it.
+    package let account: DiskAccount?
     /// The key by which duplicates are recognized; nil if the message has no id. It is computed in advance, so that the
     /// work is not done while the sequencer's lock is held.
     package let repeatKey: RepeatKey?
@@ -119,7 +121,7 @@ package final class Draft: Sendable {
         topic: TopicName, generation: UInt32? = nil, event: String, key: String?, publisher: String, source: String,
         messageID: String?, timeToLive: Duration?, payload: [UInt8], needsOwnRecord: Bool = false,
         isAwaited: Bool = true, row: RowDraft? = nil, metadata: MessageMetadata? = nil,
-        governingTopics: [TopicName] = []
+        governingTopics: [TopicName] = [], account: DiskAccount? = nil
     ) {
         self.topic = topic
         self.generation = generation
@@ -135,6 +137,7 @@ package final class Draft: Sendable {
         self.row = row
         self.metadata = metadata
         self.governingTopics = governingTopics
+        self.account = account
         repeatKey = messageID.map {
             RepeatKey(
                 topic: topic, publisher: publisher, source: source, messageID: $0, event: row == nil ? event : nil,
@@ -148,7 +151,7 @@ package final class Draft: Sendable {
             topic: topic, generation: generation ?? self.generation, event: event, key: key, publisher: publisher,
             source: source, messageID: messageID, timeToLive: timeToLive, payload: payload,
             needsOwnRecord: needsOwnRecord, isAwaited: isAwaited, row: row ?? self.row, metadata: metadata,
-            governingTopics: governingTopics ?? self.governingTopics)
+            governingTopics: governingTopics ?? self.governingTopics, account: account)
     }
 
     /// The size of the payload and the headers in bytes.

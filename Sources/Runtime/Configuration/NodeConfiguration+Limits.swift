@@ -9,6 +9,9 @@ extension NodeConfiguration {
         /// The node's memory limit in bytes; nil for no limit. If the node exceeds this limit, it closes the
         /// connections that use the most memory. The default is three quarters of the memory available to the process.
         package private(set) var memoryBytes: Int? = Limits.defaultMemoryBytes
+        /// Once only this percentage of the log's disk space is free, each user may write only a share of the rest;
+        /// default 20; nil for no shares.
+        package private(set) var diskHeadroomPercent: Int? = 20
         /// The maximum number of connections to the node; default 100,000.
         package private(set) var connections = 100_000
         /// The maximum number of connections from one address; default 10,000; nil for no limit.
@@ -79,6 +82,7 @@ extension NodeConfiguration {
         private mutating func readSizes(_ reader: SettingReader) throws(ConfigurationError) {
             messageBytes = try reader.number(.messageBytes, in: 1_024...Self.largestMessage) ?? messageBytes
             memoryBytes = try reader.limit(.memoryBytes, in: (32 << 20)...(1 << 50)) ?? memoryBytes
+            diskHeadroomPercent = try reader.limit(.diskHeadroomPercent, in: 1...100) ?? diskHeadroomPercent
             connections = try reader.number(.connections, in: 1...10_000_000) ?? connections
             connectionsPerAddress =
                 try reader.limit(.connectionsPerAddress, in: 1...10_000_000) ?? connectionsPerAddress

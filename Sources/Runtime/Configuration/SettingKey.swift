@@ -64,6 +64,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case compressionThreshold = "compression-threshold"
     case batchedSends = "batched-sends"
     case memoryBytes = "limits.memory-bytes"
+    case diskHeadroomPercent = "limits.disk-headroom-percent"
     case connectionsPerAddress = "limits.connections-per-address"
     case exemptAddresses = "limits.exempt-addresses"
     case upgradesPerSecond = "limits.upgrades-per-second"

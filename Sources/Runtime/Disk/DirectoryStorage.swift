@@ -61,11 +61,17 @@ package final class DirectoryStorage: Storage {
         throw .system("cannot allocate \(name)")
     }
 
-    package func diskSize() throws(StorageError) -> Int {
+    package func diskSize() throws(StorageError) -> Int { try measureDisk(blocks: \.f_blocks) }
+
+    package func freeSpace() throws(StorageError) -> Int { try measureDisk(blocks: \.f_bavail) }
+
+    /// Converts one of the file system's block counts to bytes.
+    private func measureDisk(blocks: (statvfs) -> fsblkcnt_t) throws(StorageError) -> Int {
         var status = statvfs()
         guard statvfs(path, &status) == 0 else { throw .system("cannot measure the disk of \(path)") }
-        let (size, isTooLarge) = UInt64(status.f_blocks).multipliedReportingOverflow(by: UInt64(status.f_frsize))
-        return isTooLarge ? .max : Int(clamping: size)
+        // Some network file systems report no size. Their disks must not count as full.
+        guard status.f_blocks > 0 else { return .max }
+        return Int(clamping: UInt64(blocks(status)).multipliedWithSaturation(by: UInt64(status.f_frsize)))
     }
 
     package func append(_ bytes: [UInt8], to name: String) throws(StorageError) {

@@ -11,6 +11,7 @@ struct LogLoop: ~Copyable {
     private var pending: [Sequenced] = []
     private var reads: ReadQueue
     private var indexBudget: IndexBudget?
+    private var diskWatch: DiskWatch?
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     /// Whether `answerSurveys` ran out of time, perhaps before it had tried all queued lookups.
     private var hasPostponedSurveys = false
@@ -63,6 +64,7 @@ struct LogLoop: ~Copyable {
         self.clocks = clocks
         self.observer = observer
         indexBudget = settings.indexBytes.map { IndexBudget(limit: $0) }
+        diskWatch = settings.headroomPercent.map { DiskWatch(headroomPercent: $0) }
         notifiedDurable = log.durableThrough
         compactedThrough = log.appendedThrough
         let now = clocks().monotonic
@@ -84,6 +86,7 @@ struct LogLoop: ~Copyable {
         while !isClosing {
             checkIndex(mayHaveShrunk: false)
             let now = clocks().monotonic
+            checkDiskSpace(at: now)
             let next = nextWakeup(after: now)
             for command in mailbox.drain(until: next, wakingAbove: wakeThreshold(until: next, from: now)) {
                 execute(command, written)
@@ -140,6 +143,12 @@ struct LogLoop: ~Copyable {
     private mutating func checkIndex(mayHaveShrunk: Bool) {
         guard let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk) else { return }
         observer.notify(.indexShortage(shortage))
+    }
+
+    private mutating func checkDiskSpace(at now: MonotonicTime) {
+        guard let notice = diskWatch?.check(log, at: now) else { return }
+        log.isLowOnSpace = diskWatch?.isLow == true
+        observer.notify(notice)
     }
 
     private mutating func startSyncIfDue(_ syncs: DiskMailbox<SyncTicket?>) {
@@ -283,6 +292,7 @@ struct LogLoop: ~Copyable {
             scheduleSync(of: batch)
             start = end
             written(cost)
+            diskWatch?.countWrite(of: cost)
         }
     }
 
@@ -494,6 +504,10 @@ struct LogLoop: ~Copyable {
     private mutating func runCompactionStep(_ body: (inout Log) throws(StorageError) -> CompactionSummary) {
         do {
             let done = try body(&log)
+            // A compaction rewrites only one segment. At the usual pace, a busy client could outrun it.
+            if log.isLowOnSpace, done.rewritten > 0 {
+                compactAt = min(compactAt, clocks().monotonic + settings.retryInterval)
+            }
             if done != CompactionSummary() { observer.notify(.compacted(done)) }
         } catch {
             if let failure = log.failure {

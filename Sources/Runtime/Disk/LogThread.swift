@@ -30,6 +30,9 @@ package final class LogThread: Sendable {
         case compacted(CompactionSummary)
         /// The log's index has exceeded ``Settings/indexBytes``, or has room again.
         case indexShortage(IndexShortage)
+        /// The disk is low on space, and has this many free bytes; nil once it has enough again. The notice is repeated
+        /// at least every second during a shortage.
+        case diskShortage(freeBytes: Int?)
         /// Background work failed, such as compacting, repairing, checking for damage, or finishing a backup. The log
         /// keeps working.
         case maintenanceFailed(StorageError)
@@ -63,6 +66,8 @@ package final class LogThread: Sendable {
         package var backlogLimit = 64 << 20
         /// The memory for the log's index, in bytes: see ``IndexBudget``. Default nil, which means no limit.
         package var indexBytes: Int?
+        /// When the disk is low on space: see ``DiskHeadroom``. Default nil, which means never.
+        package var headroomPercent: Int?
         /// How fast the background check for disk damage reads closed segments, in bytes per second. 0 disables the
         /// check. Default 4 MiB.
         package var scrubRate = 4 << 20

@@ -16,7 +16,7 @@ extension Refusal {
         case .cursorTooOld: (410, "Gone")
         case .notReplicated: (504, "Gateway Timeout")
         case .requestFailed(let failure): failure.status
-        case .rateLimited, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit:
+        case .rateLimited, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit, .diskShareUsedUp:
             (429, "Too Many Requests")
         case .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit, .groupLimit,
             .consumerGroupLimit,

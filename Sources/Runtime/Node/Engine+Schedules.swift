@@ -40,6 +40,11 @@ extension Engine {
             return .failure(refusal)
         }
         if let reason = ledger.unavailableReason { return .failure(.unavailable(reason)) }
+        if case .created(let schedule) = change, let account = schedule.creator.diskAccount(for: .creations),
+            let refusal = ledger.admitWrite(ofBytes: schedule.encodedSize, from: account)
+        {
+            return .failure(refusal)
+        }
         let now = settings.clock().wall
         let outcome: Result<UInt64, Refusal> = ledger.sequence(from: nil) { sequencer, batch in
             if let refusal = Self.refusal(of: change, replacing: id, sequencer.registry) { return .failure(refusal) }

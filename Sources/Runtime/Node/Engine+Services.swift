@@ -198,6 +198,10 @@ extension Engine: NodeServices {
                 "roost_accepting", .gauge,
                 help: "1 while the node accepts messages; 0 while it cannot store them, or while it stops.",
                 ledger.notAcceptingReason == nil && !isStopping.load(ordering: .relaxed) ? 1 : 0),
+            Metric(
+                "roost_disk_low", .gauge,
+                help: "1 while the disk is low on space, and each user may write only a share of the rest.",
+                ledger.isLowOnDiskSpace ? 1 : 0),
             Metric("roost_topics", .gauge, help: "Number of topics.", topics),
             Metric("roost_queries", .gauge, help: "SQL queries that clients are running.", queries.countOfClients),
             Metric("roost_message_ids", .gauge, help: "Message ids remembered for deduplication.", recent),

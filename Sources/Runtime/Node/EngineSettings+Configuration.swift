@@ -32,6 +32,7 @@ extension EngineSettings {
             queries.memoryPerUser = shares.queryBytes
             queries.memoryPerQuery = min(queries.memoryPerQuery, shares.queryBytes)
         }
+        logThread.headroomPercent = configuration.limits.diskHeadroomPercent
         logThread.scrubRate = configuration.scrubBytesPerSecond
         logThread.scrubInterval = configuration.scrubInterval
         queries.time = configuration.limits.queryTime

@@ -63,6 +63,9 @@ final class LogMonitor: LogObserver {
         case .indexShortage(let shortage):
             ledger.setIndexShortage(shortage)
             report(shortage)
+        case .diskShortage(let freeBytes):
+            if ledger.isLowOnDiskSpace != (freeBytes != nil) { reportDiskShortage(freeBytes: freeBytes) }
+            ledger.setDiskShortage(freeBytes: freeBytes)
         case .damaged(let found):
             for hole in found.holes {
                 logger.error(
@@ -78,6 +81,16 @@ final class LogMonitor: LogObserver {
         case .maintenanceFailed(let error):
             logger.warning("log maintenance failed", metadata: ["error": "\(error)"])
         }
+    }
+
+    private func reportDiskShortage(freeBytes: Int?) {
+        guard let freeBytes else { return logger.notice("the disk has enough space again: users may write freely") }
+        logger.warning(
+            """
+            the disk is low on space (limits.disk-headroom-percent): each user may write only a share of the rest; \
+            delete topics, shorten their retention, or enlarge the disk
+            """,
+            metadata: ["free-bytes": "\(freeBytes)"])
     }
 
     /// The most blocked owners that one log message names.

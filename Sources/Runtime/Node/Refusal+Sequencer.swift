@@ -42,6 +42,7 @@ extension Refusal {
             self = .unavailable(
                 "this node has no memory to store more messages in topic \"\(topic)\": shorten the retention of "
                     + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
+        case .diskShareUsedUp: self = .diskShareUsedUp
         case .outOfMemory:
             self = .unavailable(
                 "this node has no memory for new messages: try again soon, delete unused topics, "

@@ -135,6 +135,18 @@ package final class SharedLedger: Sendable {
     /// Sets which topics refuse new messages from this node's clients. Used when the log's index runs out of memory.
     func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
 
+    /// Sets the free space of a disk that is low on space; nil if it has enough. See ``DiskShares``.
+    func setDiskShortage(freeBytes: Int?) { state.withLock { $0.sequencer.diskShares.freeBytesInShortage = freeBytes } }
+
+    /// Whether users may write only their shares of the disk.
+    var isLowOnDiskSpace: Bool { read { $0.diskShares.freeBytesInShortage != nil } }
+
+    /// See ``Ledger/admitWrite(ofBytes:from:)``.
+    func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? {
+        let now = now
+        return state.withLock { $0.sequencer.diskShares.admit(bytes, from: account, at: now) } ? nil : .diskShareUsedUp
+    }
+
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
     /// the event loops, the log and the control plane.
     ///
@@ -367,6 +379,10 @@ package final class LoopLedger: Ledger, Sendable {
                 results.append(result.mapError { Refusal($0, draft.topic, key: draft.key) })
             }
         }
+    }
+
+    package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? {
+        shared.admitWrite(ofBytes: bytes, from: account)
     }
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {

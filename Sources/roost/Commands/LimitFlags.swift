@@ -12,6 +12,12 @@ struct LimitFlags: ParsableArguments {
                 + "(default: 3/4 of the memory of the machine or container)", valueName: "bytes"))
     private var limitsMemoryBytes: String?
 
+    @Option(
+        help: ArgumentHelp(
+            "Once only this much of the disk is free, limit how much each user may write; 0 for no limit. "
+                + "(default: 20)", valueName: "percent"))
+    private var limitsDiskHeadroomPercent: String?
+
     @Option(help: ArgumentHelp("Maximum number of connections to the node. (default: 100000)", valueName: "n"))
     private var limitsConnections: String?
 
@@ -120,6 +126,7 @@ struct LimitFlags: ParsableArguments {
             (.pongSeconds, limitsPongSeconds), (.idleSeconds, limitsIdleSeconds),
             (.querySeconds, limitsQuerySeconds), (.queryRows, limitsQueryRows), (.queryBytes, limitsQueryBytes),
             (.queries, limitsQueries), (.memoryBytes, limitsMemoryBytes),
+            (.diskHeadroomPercent, limitsDiskHeadroomPercent),
         ]
         var values: [SettingKey: [String]] = [:]
         for (key, value) in single { if let value { values[key] = [value] } }

@@ -47,6 +47,18 @@ struct CompactionTests {
         #expect(try log.compact(at: .at(2_000)).dropped > 0)
     }
 
+    @Test("rewrites a segment that is half garbage only if the disk is low on space")
+    mutating func lowOnSpace() throws {
+        var log = try Log.open(storage, settings: settings).log
+        try log.store([author.creation(), author.creation(Self.other)])
+        for _ in 0..<150 { try log.store([author.message(), author.message(topic: Self.other)]) }
+        try log.store([author.destruction()])
+        #expect(try log.compact(at: .at(2_000)).rewritten == 0)
+        log.isLowOnSpace = true
+        #expect(try log.compact(at: .at(2_000)).rewritten == 1)
+        #expect(try log.follow(Self.other).sequences.isEmpty == false)
+    }
+
     @Test("searches each topic once, however many segments it deletes")
     mutating func manyDeadSegments() throws {
         var log = try Log.open(storage, settings: .small).log

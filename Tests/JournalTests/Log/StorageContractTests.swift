@@ -78,6 +78,7 @@ struct StorageContractTests {
     func allocation(kind: StorageKind) throws {
         try kind.with { storage in
             #expect(try storage.diskSize() > 100_000)
+            #expect(try (1...storage.diskSize()).contains(storage.freeSpace()))
             try storage.allocate("a", size: 100_000)
             #expect(throws: StorageError.exists("a")) { try storage.allocate("a", size: 1) }
             #expect(try storage.size(of: "a") == 100_000)

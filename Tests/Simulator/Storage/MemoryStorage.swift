@@ -68,6 +68,8 @@ package final class MemoryStorage: Storage {
 
     package func diskSize() throws(StorageError) -> Int { .max }
 
+    package func freeSpace() throws(StorageError) -> Int { state.withLock { max(0, $0.capacity - $0.size) } }
+
     package func append(_ bytes: [UInt8], to name: String) throws(StorageError) {
         try change { state throws(StorageError) in
             let file = try state.file(name)

@@ -52,7 +52,8 @@ struct CentrifugoError: Error {
             case .topicUnknown, .tableUnknown: .unknownChannel
             case .notSupported, .notATable, .rowUnknown, .memberUnknown, .scheduleUnknown: .notAvailable
             case .cursorTooOld: .unrecoverablePosition
-            case .subscriptionLimit, .presenceLimit, .groupLimit, .consumerGroupLimit, .scheduleLimit: .limitExceeded
+            case .subscriptionLimit, .presenceLimit, .groupLimit, .consumerGroupLimit, .scheduleLimit, .diskShareUsedUp:
+                .limitExceeded
             case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .traceLimit, .queryLimit,
                 .queryShare, .queryQueueLimit, .backupUnderWay, .requestFailed(.allBusy), .requestFailed(.tooMany),
                 .requestFailed(.nodeBusy):

@@ -188,15 +188,15 @@ extension Log {
             || repairs.damaged[number]?.missingRuns.contains { $0.state != .answered } ?? false
     }
 
-    /// Whether rewriting the segment would free enough space to be worthwhile. When the disk is full, freeing 10% of
-    /// the segment is enough.
+    /// Whether rewriting the segment would free enough space to be worthwhile. Freeing a quarter of the segment is
+    /// enough when the disk is low on space, and a tenth when it is full.
     private func isSparse(_ segment: Segment) -> Bool {
         // Count every byte of the new file. Otherwise a tiny segment would stay sparse after its rewrite. On a full
         // disk, it would then be chosen for ever, instead of the segments that free space.
         let recordBytes = segment.liveBytes + segment.systemBytes
         let batchCount = recordBytes / Segment.markInterval + 1
         let kept = Double(SegmentFormat.headerSize + batchCount * SegmentFormat.batchHeaderSize + recordBytes)
-        let share = reserve.isShortOfSpace ? min(settings.rewriteShare, 0.1) : settings.rewriteShare
+        let share = min(settings.rewriteShare, reserve.isShortOfSpace ? 0.1 : isLowOnSpace ? 0.25 : 1)
         return segment.liveBytes > 0 && kept <= Double(segment.size) * (1 - share)
     }
 

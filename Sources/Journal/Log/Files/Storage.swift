@@ -20,6 +20,9 @@ package protocol Storage: AnyObject, Sendable {
     /// The size of the whole disk in bytes.
     func diskSize() throws(StorageError) -> Int
 
+    /// How many more bytes this process can write to the disk.
+    func freeSpace() throws(StorageError) -> Int
+
     /// Reads up to `count` bytes from `position`; returns fewer only at the end of the file.
     func read(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8]
 
