@@ -12,7 +12,8 @@ struct RowHeads: Sendable {
     /// hold that version and lag behind the node that has replaced it. A restart clears the entries.
     private var shrinkage: [TopicGeneration: [ComposedKey: Int]] = [:]
     private var refusedReaders = RefusedReaders()
-    /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``.
+    /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``. The rows of
+    /// `$consumers` do not count.
     private(set) var count: Int
     /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
     /// See ``SequencerSettings/rows``.
@@ -26,7 +27,7 @@ struct RowHeads: Sendable {
     init(_ tables: [TopicGeneration: [ComposedKey: RowHead]], limit: Int) {
         self.limit = limit
         self.tables = tables
-        count = tables.values.reduce(0) { $0 + Self.weight(of: $1) }
+        count = tables.reduce(0) { $0 + (Self.isLimited($1.key) ? Self.weight(of: $1.value) : 0) }
     }
 
     /// The result of publishing to a row: the row's new version.
@@ -136,9 +137,7 @@ struct RowHeads: Sendable {
     private func hasRoom(
         for version: RowVersion, key: ComposedKey, after known: RowHead?, in table: TopicGeneration, _ draft: Draft
     ) -> Bool {
-        // Exempt `$consumers`, the table of durable consumers, which has its own limit. Otherwise one user could use up
-        // the row limit with other tables and prevent all consumers from storing their sessions.
-        if draft.topic == .consumers { return true }
+        guard Self.isLimited(table) else { return true }
         let weight = RowSize.weight(key: key.text, readers: version.readers, former: version.former)
         let unused = shrinkage[table]?[key] ?? 0
         let growth = weight - Self.weight(of: known, key: key) - unused
@@ -152,6 +151,11 @@ struct RowHeads: Sendable {
         return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)
     }
 
+    /// Whether a table's rows count toward the limit. `$consumers`, the table of durable consumers, has its own limit.
+    /// If it shared this one, a user's tables could block all consumers, and a user's consumers could use up the
+    /// reserve for other users' rows.
+    private static func isLimited(_ table: TopicGeneration) -> Bool { table.name != .consumers }
+
     private static func weight(of head: RowHead?, key: ComposedKey) -> Int {
         guard let head else { return 0 }
         return RowSize.weight(key: key.text, readers: head.readers, former: head.former)
@@ -161,8 +165,8 @@ struct RowHeads: Sendable {
         rows.reduce(0) { $0 + weight(of: $1.value, key: $1.key) }
     }
 
-    private mutating func changeCount(by growth: Int, for publisher: String) {
-        guard growth != 0 else { return }
+    private mutating func changeCount(by growth: Int, in table: TopicGeneration, for publisher: String) {
+        guard growth != 0, Self.isLimited(table) else { return }
         count += growth
         guard count > limit else { return reserveUse.removeAll() }
         let used = reserveUse[publisher, default: 0] + min(growth, count - limit)
@@ -188,7 +192,7 @@ struct RowHeads: Sendable {
         let largest = max(oldWeight + oldShrinkage, newWeight)
         let newShrinkage = largest - (isNewest ? newWeight : oldWeight)
         if newShrinkage != oldShrinkage { shrinkage[table, default: [:]][key] = newShrinkage > 0 ? newShrinkage : nil }
-        changeCount(by: largest - oldWeight - oldShrinkage, for: publisher)
+        changeCount(by: largest - oldWeight - oldShrinkage, in: table, for: publisher)
         guard isNewest else { return (false, .nobody) }
         tables[table, default: [:]][key] = head
         guard let known else { return (true, .nobody) }
@@ -207,13 +211,15 @@ struct RowHeads: Sendable {
         var after = before ?? DisplacedReaders()
         after.add(loser, replacedBy: winner, hasRoom: count < limit && !isShortOfMemory)
         displaced[table, default: [:]][key] = after
-        changeCount(by: after.weight(key: key.text) - (before?.weight(key: key.text) ?? 0), for: message.publisher)
+        let growth = after.weight(key: key.text) - (before?.weight(key: key.text) ?? 0)
+        changeCount(by: growth, in: table, for: message.publisher)
     }
 
     mutating func forget(_ table: TopicGeneration) {
-        for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { count -= readers.weight(key: key.text) }
-        for (_, weight) in shrinkage.removeValue(forKey: table) ?? [:] { count -= weight }
-        count -= Self.weight(of: tables.removeValue(forKey: table) ?? [:])
+        var weight = Self.weight(of: tables.removeValue(forKey: table) ?? [:])
+        for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { weight += readers.weight(key: key.text) }
+        for (_, unused) in shrinkage.removeValue(forKey: table) ?? [:] { weight += unused }
+        if Self.isLimited(table) { count -= weight }
         if count <= limit { reserveUse = [:] }
     }
 }

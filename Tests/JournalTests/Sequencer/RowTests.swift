@@ -374,7 +374,7 @@ struct RowTests {
         #expect(batch.map(\.isSilent) == [false, true, false])
     }
 
-    @Test("stores consumers even if other tables have used up the limit")
+    @Test("stores consumers even if other tables have used up the limit, and does not count them")
     func consumersAboveLimit() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 1), [])
         _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
@@ -386,7 +386,9 @@ struct RowTests {
             topic: .consumers, event: "", key: "1/0", publisher: "", source: "", messageID: nil, timeToLive: nil,
             payload: Array("{}".utf8), row: RowDraft(readers: .kept, rights: .all, writer: nil))
         _ = try sequencer.publish(consumer, at: wall, into: &batch).get()
-        #expect(sequencer.rowCount == 2)
+        #expect(sequencer.rowCount == 1)
+        _ = try sequencer.destroy(.consumers, at: wall, into: &batch).get()
+        #expect(sequencer.rowCount == 1)
     }
 
     @Test("adds no rows or topics while memory is short, except those of peers and of the node itself")
