@@ -18,14 +18,13 @@ struct RowHeads: Sendable {
     /// The soft limit on the number of rows. Once it is reached, each user may add only a limited number of extra rows.
     /// See ``SequencerSettings/rows``.
     private let limit: Int
-    /// For each publisher, the number of extra rows that it has added since the index became full (see `limit`). These
-    /// counts start at 0 after a restart, because the index on disk does not say who published a row.
-    private var reserveUse: [String: Int] = [:]
+    private var reserveUse: RowReserveUse
     /// Whether new rows are refused. See ``MemoryPressure``.
     var isShortOfMemory = false
 
     init(_ tables: [TopicGeneration: [ComposedKey: RowHead]], limit: Int) {
         self.limit = limit
+        reserveUse = RowReserveUse(limit: limit)
         self.tables = tables
         count = tables.reduce(0) { $0 + (Self.isLimited($1.key) ? Self.weight(of: $1.value) : 0) }
     }
@@ -147,8 +146,7 @@ struct RowHeads: Sendable {
         // Allow this even at the row limit, if the count grows by only 1.
         if let known, known.readers == nil, growth == 1, unused == 0 { return true }
         guard !isShortOfMemory else { return false }
-        let used = reserveUse[draft.publisher, default: 0]
-        return excess <= reserve(beyond: limit, forUserWith: used + min(growth, excess) - 1)
+        return reserveUse.allows(growth, by: draft.publisher, excess: excess)
     }
 
     /// Whether a table's rows count toward the limit. `$consumers`, the table of durable consumers, has its own limit.
@@ -169,8 +167,7 @@ struct RowHeads: Sendable {
         guard growth != 0, Self.isLimited(table) else { return }
         count += growth
         guard count > limit else { return reserveUse.removeAll() }
-        let used = reserveUse[publisher, default: 0] + min(growth, count - limit)
-        reserveUse[publisher] = used > 0 ? used : nil
+        reserveUse.add(min(growth, count - limit), by: publisher)
     }
 
     /// Stores `head` as the row's newest version, unless this version or a newer one is already known.
@@ -220,6 +217,6 @@ struct RowHeads: Sendable {
         for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { weight += readers.weight(key: key.text) }
         for (_, unused) in shrinkage.removeValue(forKey: table) ?? [:] { weight += unused }
         if Self.isLimited(table) { count -= weight }
-        if count <= limit { reserveUse = [:] }
+        if count <= limit { reserveUse.removeAll() }
     }
 }

@@ -515,4 +515,20 @@ struct RowTests {
         }
         #expect(counts == [105, 110, 115, 120, 125, 125])
     }
+
+    @Test("keeps the reserve for other users if one user has filled the limit on two nodes at once")
+    func reserveAfterRace() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 100), [])
+        for position: UInt64 in 1...210 {
+            let row = record("eve\(position)", revision: 1, position: position, after: 0, user: "eve")
+            _ = sequencer.admit(row, at: wall, into: &batch)
+        }
+        let counts = ["eve", "a", "b", "c", "d", "e"].map { user in
+            for key in 0..<20 {
+                _ = sequencer.publish(draft("\(user)/\(key)", "1", user: user), at: wall, into: &batch)
+            }
+            return sequencer.rowCount
+        }
+        #expect(counts == [210, 215, 220, 225, 230, 230])
+    }
 }
