@@ -639,3 +639,18 @@ def test_a_schedule_is_refused_if_its_message_would_be(node, topic, field):
     publish = {"topic": topic, "message": 1, field: "x" * 256}
     status, answer = node.call("POST", "/api/v1/schedules", {"name": "a", "cron": "@yearly", "publish": publish})
     assert status == 400 and f'"{field}" has 256 bytes; at most 255' in answer["error"]["message"]
+
+
+def test_the_reports_of_schedules_are_limited_in_bytes(topic):
+    def retention():
+        status, answer = node.call("GET", "/api/v1/topics/$schedules")
+        return status == 200 and answer["data"]["retention"]
+
+    with Cluster(1) as (node,):
+        make(node, topic)
+        add(node, name="Beat", interval=1_000, publish={"topic": topic, "message": 1})
+        limited = eventually("the first run creates the topic", retention)
+        assert limited["bytes"] == 64 << 20
+        of_older_builds = {"messages": limited["messages"], "seconds": limited["seconds"]}
+        assert node.call("PUT", "/api/v1/topics/$schedules", {"retention": of_older_builds})[0] == 200
+        eventually("the next run adds the limit", lambda: retention() == limited)

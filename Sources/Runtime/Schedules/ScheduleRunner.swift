@@ -215,11 +215,8 @@ final class ScheduleRunner: Sendable {
     private func publishResult(_ firing: Scheduler.Firing, _ outcome: Outcome, on port: FrontPort) async {
         guard let topic = try? TopicName(Self.topic) else { preconditionFailure("invalid topic: \(Self.topic)") }
         let system = Principal(user: Schedule.publisher, roles: [AccessPolicy.admin])
-        if engine.ledger.read({ $0.registry.topic(topic) }) == nil {
-            let create = Command.CreateTopic(
-                name: topic, retention: Retention(messages: 100_000, seconds: 7 * 86_400),
-                permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
-            let reply = await port.perform(.createTopic(create), as: system)
+        if let command = Self.preparation(of: topic, engine.ledger.read({ $0.registry.topic(topic) })) {
+            let reply = await port.perform(command, as: system)
             // Ignore `topicExists`: another schedule may have just created the topic.
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
@@ -232,6 +229,23 @@ final class ScheduleRunner: Sendable {
             publish.headers.append(ScheduleReport.header(generations: outcome.generations))
         }
         if case .refused(let refusal) = await port.perform(.publish(publish), as: system) { report(refusal) }
+    }
+
+    /// Returns the command that must run before a report is published to `$schedules`; nil if the topic is ready.
+    ///
+    /// - Parameter existing: the topic's definition; nil if the topic does not exist yet.
+    private static func preparation(of topic: TopicName, _ existing: TopicDefinition?) -> Command? {
+        // Users decide how large their reports are, so the number of messages alone would not protect the disk.
+        let retention = Retention(messages: 100_000, bytes: 64 << 20, seconds: 7 * 86_400)
+        guard let existing else {
+            let permission = PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read])
+            return .createTopic(Command.CreateTopic(name: topic, retention: retention, permission: permission))
+        }
+        // Older builds created the topic without a limit on bytes. Any other retention was chosen by an admin.
+        guard existing.settings.retention == Retention(messages: retention.messages, seconds: retention.seconds) else {
+            return nil
+        }
+        return .changeTopic(topic, retention: retention, permission: nil)
     }
 
     private func report(_ refusal: Refusal) {
