@@ -63,6 +63,15 @@ struct AccessPolicyTests {
         #expect(policy.requestRefusal(on: method.name, method, for: namesake("centrifugo")) == nil)
     }
 
+    @Test("lets a user without a role send requests to a system topic, but not to a dead-letter topic")
+    func requestsToSystemTopics() {
+        let stranger = Principal(user: "eve", roles: [])
+        let (service, letters) = (definition("$query/translate", .standard), definition("$dead/jobs", .standard))
+        #expect(policy.requestRefusal(on: service.name, service, for: stranger) == nil)
+        let refusalIfMissing = policy.refusalOfMissing(letters.name, .write, for: stranger)
+        #expect(policy.requestRefusal(on: letters.name, letters, for: stranger) == refusalIfMissing)
+    }
+
     @Test("wants a role that grants the action on the topic")
     func roles() {
         let reader = Principal(user: "ann", roles: ["reader"])
