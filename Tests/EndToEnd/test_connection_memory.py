@@ -1,12 +1,13 @@
 """Thousands of connections that send next to nothing must not fill a node's memory."""
 
 import contextlib
+from urllib.parse import urlencode
 
 import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
-from crowd import connection, evicted, raise_own_limit, reset
+from crowd import connection, despite_eviction, evicted, raise_own_limit, reset
 
 COUNT = 8_000
 GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -50,4 +51,28 @@ def test_a_burst_of_tiny_http_requests_does_not_exceed_the_limit_by_much(tmp_pat
         eventually("the node has closed half of the connections", lambda: evicted(node) >= COUNT // 2)
         peak_without_code = memory(node, "VmHWM") - max(code_before, memory(node, "RssFile"))
         # If the node sets up HTTP handlers for all connections, the peak is 230 to 290% of the limit.
+        assert peak_without_code < limit * 3 // 2
+
+
+def test_long_queries_in_urls_do_not_exceed_the_limit_by_much():
+    limit = 128 * MEBIBYTE
+    # The node parses the second operation, and keeps it while it executes the first.
+    query = 'query a{topic(name:"t"){name}} query b{history(topic:"t"){messages{' + "id " * 5_000 + "}}}"
+    target = "/graphql?" + urlencode({"operationName": "a", "query": query})
+    raise_own_limit()
+    with Cluster(1, "--limits-memory-bytes", str(limit)) as (node,), contextlib.ExitStack() as stack:
+        assert "data" in node.get(target)
+        code_before = memory(node, "RssFile")
+        wires = [stack.enter_context(connection(node)) for _ in range(1_000)]
+        node.pause()
+        try:
+            for wire in wires:
+                wire.sendall(f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        finally:
+            node.resume()
+        for wire in wires:
+            with contextlib.suppress(ConnectionError):
+                wire.recv(12)
+        despite_eviction(node, lambda: node.call("GET", "/api/v1/topics"))  # waits behind the other handlers
+        peak_without_code = memory(node, "VmHWM") - max(code_before, memory(node, "RssFile"))
         assert peak_without_code < limit * 3 // 2

@@ -35,7 +35,7 @@ struct GuardedBody: AsyncSequence, Sendable {
             // A client can delay its body until the handler's first turn is over. Even a tiny body can be costly.
             guard await gate.waitForTurn(on: channel) else { throw Refusal.draining }
             guard memory.allowsParsing(byteCount, isConnected: channel.isActive) else {
-                throw Refusal.unavailable("the node is short of memory: try again, or send less data")
+                throw HandlerGuard.inputRefusal
             }
             return nil
         }

@@ -78,6 +78,10 @@ struct HTTPServing: Sendable {
         context.address = settings.clientAddress(
             NetworkAddress(context.channel.remoteAddress), forwardedFor: request.headers[values: .xForwardedFor])
         if let refusal = refusalIfOverLimit(request, context) ?? refusalIfMisdirected(request) { return refusal }
+        // A URL can be as costly to parse as a body, for example if it holds a GraphQL query or a cursor.
+        guard memory.allowsParsing(request.head.path?.utf8.count ?? 0, isConnected: context.channel.isActive) else {
+            return .refusal(HandlerGuard.inputRefusal)
+        }
         do {
             // RFC 9110 §9.3.2: HEAD is GET without the body.
             var head = request.head

@@ -7,10 +7,12 @@ import Broker
 package struct HandlerGuard: Sendable {
     static var refusal: Reply { .refused(shortage) }
     static var shortage: Refusal { .unavailable("the node is short of memory: try again, or ask for less data") }
+    /// The error for a request that the node cannot afford to parse.
+    static var inputRefusal: Refusal { .unavailable("the node is short of memory: try again, or send less data") }
     /// A handler may always hold less than this many bytes.
     private static let smallBytes = 16 << 10
-    /// A handler may always parse a body of less than this many bytes. Parsing can make it about 16 times larger.
-    private static let smallBodyBytes = 1 << 10
+    /// A handler may always parse a body or URL of less than this many bytes. Parsing can make it 20 times larger.
+    private static let smallInputBytes = 1 << 10
 
     /// The memory limit of the process in bytes; nil if there is none.
     let limit: Int?
@@ -28,9 +30,9 @@ package struct HandlerGuard: Sendable {
         return resident + sockets <= emergency.ceiling && ProcessHeap.activeBytes() <= level - sockets
     }
 
-    /// Whether a handler may parse a request's body of this many bytes.
+    /// Whether a handler may parse a request's body or URL of this many bytes.
     package func allowsParsing(_ byteCount: Int, isConnected: Bool) -> Bool {
-        guard let limit, byteCount >= Self.smallBodyBytes else { return true }
+        guard let limit, byteCount >= Self.smallInputBytes else { return true }
         if !isConnected, byteCount >= EvictionOrder.largeBytes {
             // Above its limit, the node may have closed the connection in order to free this body.
             return Int(clamping: ProcessUsage.memory) + SocketMemory.lastTotal <= limit
