@@ -1,6 +1,6 @@
 """Tests that a user cannot fill the disk: once it is low on space, each user may write only a share of the rest."""
 
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from urllib.parse import quote
 
 import pytest
@@ -163,3 +163,22 @@ def test_dead_letters_use_the_share_of_the_user_who_created_the_group(low_node, 
         ann.publish(topic, "small")
         eventually("Ann's group writes its dead letter", lambda: letters() >= 6)
         assert [each["data"]["group"] for each in ann.history(f"$dead/{topic}")][5:] == ["own"]
+
+
+def test_an_mqtt_3_client_gets_no_ack_for_a_refused_message(low_node, topic):
+    client, acknowledged = Client(low_node, version=4, user="eve", password=EVE), 0
+    with suppress(ConnectionError):
+        while acknowledged < 10:
+            client.publish(topic, LARGE.encode())
+            acknowledged += 1
+    with live(low_node, EVE) as eve:
+        assert 0 < acknowledged == len(eve.history(topic)) < 10
+
+
+def test_deleting_a_row_does_not_count_its_value(low_node, topic):
+    with live(low_node, ROOT) as root, live(low_node, EVE) as eve:
+        eve.create(topic, kind="table")
+        for key in "abcdefgh":
+            root.publish(topic, {"text": LARGE}, key=key, ack="stored")
+            eve.publish(topic, None, key=key, ack="stored")
+        eve.publish(topic, {"text": LARGE}, key="own", ack="stored")

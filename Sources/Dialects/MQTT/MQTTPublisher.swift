@@ -113,7 +113,9 @@ struct MQTTPublisher {
         let index = Int(number &- firstNumber)
         guard index < answers.count else { return }
         let (answer, reason) = (answers[index], refusal.map { MQTTReason($0) } ?? .success)
-        if let refusal, reason.isTemporary { throw MQTTFailure(refusal) }
+        // Before MQTT 5, an ack has no reason code. It would tell a client over its quota that the message is stored.
+        let mustResend = reason.isTemporary || (reason == .quotaExceeded && turn.encoder.version != .v5)
+        if let refusal, mustResend { throw MQTTFailure(refusal) }
         answers[index].packet = turn.encoder.acknowledgement(
             answer.kind, id: answer.id, reason, sentence: isExplained ? refusal?.sentence : nil)
         if answer.kind == .pubrec {

@@ -166,7 +166,10 @@ package struct Sequencer: Sendable {
             expiry: draft.timeToLive.map { time.wall + $0 },
             payload: draft.payload, row: change?.version, formerPayload: change?.formerPayload, metadata: draft.metadata
         )
-        if let account { diskShares.charge(message.memorySize, to: account, at: wall) }
+        if let account {
+            // The last value of a deleted row is never written to disk.
+            diskShares.charge(message.memorySize - (message.formerPayload?.count ?? 0), to: account, at: wall)
+        }
         let copyTime = known.map { timeOfCopy(of: $0, at: time) } ?? time
         append(
             .message(message), slot: Slot(of: topic.name), durability: topic.durability, time: copyTime,
