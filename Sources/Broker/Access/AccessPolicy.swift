@@ -355,8 +355,8 @@ package struct AccessPolicy: Equatable, Sendable {
     ///
     /// A request normally needs the same permission as publishing. On a system topic, the principal needs no role. It
     /// is enough that the topic's permission mask and the token's `topics` claim both allow publishing. This is safe
-    /// because only admins can create system topics. Dead-letter topics always need a role, because users cause them and
-    /// choose their permissions.
+    /// because only admins can create system topics. Dead-letter topics always need a role, because users cause them
+    /// and choose their permissions.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
