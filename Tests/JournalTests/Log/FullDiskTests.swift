@@ -99,6 +99,47 @@ struct FullDiskTests {
         #expect(try log.compact(at: .at(2_000)).rewritten == 0)
     }
 
+    /// Returns a log with two sparse segments. A tiny one has a message that expires at 3 s. One of full size has
+    /// `retainedBytes` that stay. The disk is low on space.
+    private mutating func logWithTwoSparseSegments(retainedBytes: Int) throws -> Log {
+        func text(_ count: Int) -> String { String(repeating: "1", count: count) }
+        let (first, second) = (try TopicName("first"), try TopicName("second"))
+        var log = try Log.open(storage, settings: settings(segment: 20_000)).log
+        log.isLowOnSpace = true
+        try log.store([author.creation(), author.creation(first), author.creation(second)])
+        try log.store([author.message(), author.message(expiry: 3_000, payload: text(1_000))])
+        try log.store([author.message(topic: first, payload: text(17_000))])
+        try log.store([author.message(payload: text(retainedBytes))])
+        try log.store([author.message(topic: second, payload: text(19_000 - retainedBytes))])
+        try log.store([author.message(payload: text(2_000)), author.destruction(first)])
+        #expect(try log.compact(at: .at(2_000)).rewritten == 1)
+        try log.store([author.destruction(second)])
+        return log
+    }
+
+    private mutating func removeFreeSpace(of log: inout Log) {
+        storage.capacity = storage.size
+        let message = author.message()
+        #expect(throws: StorageError.full) { try log.append([message]) }
+    }
+
+    @Test("first rewrites the segment that frees the most space", arguments: [false, true])
+    mutating func mostObsoleteFirst(isFull: Bool) throws {
+        var log = try logWithTwoSparseSegments(retainedBytes: 3_000)
+        if isFull { removeFreeSpace(of: &log) }
+        let before = log.size
+        #expect(try log.compact(at: .at(4_000)).rewritten == 1)
+        #expect(before - log.size > 15_000)
+    }
+
+    @Test("rewrites a small segment if the copy of a large one does not fit")
+    mutating func smallestAfterFailure() throws {
+        var log = try logWithTwoSparseSegments(retainedBytes: 12_000)
+        removeFreeSpace(of: &log)
+        #expect(try log.compact(at: .at(4_000)).rewritten == 0)
+        #expect(try log.compact(at: .at(4_000)).rewritten == 1)
+    }
+
     @Test("lets a node start several times", arguments: [0, 8_192])
     mutating func start(reserve: Int) throws {
         var random = RandomSource(seed: 1)

@@ -11,6 +11,9 @@ package struct CompactionProgress: Sendable {
     private(set) var required: UInt64 = 0
     /// The length of each closed segment, as currently recorded on disk.
     var lengths = SegmentLengths()
+    /// The size in bytes of the largest rewritten segment that may still fit on a full disk: half the size of the last
+    /// one that did not.
+    var copyLimit = Int.max
 
     package init() {}
 

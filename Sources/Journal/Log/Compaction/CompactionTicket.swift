@@ -83,7 +83,7 @@ struct SegmentRewriting: Sendable {
         case damaged(UInt32)
     }
 
-    private let segment: Segment
+    let segment: Segment
     /// The local sequence numbers of the messages to keep, in ascending order. All other kinds of records, such as
     /// changes to topics, are always kept.
     private let live: [UInt64]

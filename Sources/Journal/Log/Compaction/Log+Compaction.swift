@@ -27,6 +27,7 @@ extension Log {
         var done = applyLimits(at: now)
         guard !compaction.isRunning else { return (done, nil) }
         guard reserve.isShortOfSpace else {
+            compaction.copyLimit = .max
             let ticket = nextCompaction()
             if ticket != nil { compaction.start() }
             return (done, ticket)
@@ -55,7 +56,10 @@ extension Log {
             markDurable(sync)
             try adoptCheckpoint(name, of: sync.through)
         }
-        if outcome.lacksRoom || outcome.error == .full { reserve.markDiskFull() }
+        if outcome.lacksRoom || outcome.error == .full {
+            reserve.markDiskFull()
+            if let segment = ticket.rewriting?.segment { compaction.copyLimit = segment.rewrittenSize / 2 }
+        }
         if let error = outcome.error {
             if outcome.hasSyncFailed { failed(error) }
             throw error
@@ -87,13 +91,7 @@ extension Log {
     private func nextCompaction() -> CompactionTicket? {
         let closed = closedSegments.filter { !isInRepair($0) }
         let dead = deadSegments
-        // On a full disk, rewrite the segment with the fewest retained bytes, because its copy needs the least space.
-        let sparse =
-            if reserve.isShortOfSpace {
-                closed.filter { isSparse(segments[$0]) }.min { segments[$0].liveBytes < segments[$1].liveBytes }
-            } else {
-                closed.first { isSparse(segments[$0]) }
-            }
+        let sparse = segmentToRewrite(among: closed)
         // Before a segment can be deleted, a checkpoint must cover all its records. Write that checkpoint as soon as
         // the segment is closed, because the disk may be full by the time we want to delete the segment.
         let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
@@ -107,6 +105,18 @@ extension Log {
             checkpoint: needsCheckpoint ? syncedCheckpoint() : nil, lengths: kept, knownLengths: compaction.lengths,
             dead: dead,
             rewriting: sparse.map { SegmentRewriting(of: segments[$0], live: liveSequences(in: $0), durable: durable) })
+    }
+
+    /// Chooses the segment whose rewrite frees the most space; nil if no rewrite is worthwhile.
+    ///
+    /// A compaction rewrites only one segment. So with any other order, a client could keep it busy with a tiny segment
+    /// whose messages expire one by one, and fill the disk meanwhile. On a full disk, the copy must also fit. If none
+    /// is likely to fit, this chooses the smallest.
+    private func segmentToRewrite(among numbers: [UInt32]) -> UInt32? {
+        let sparse = numbers.filter { isSparse(segments[$0]) }
+        let fitting = sparse.filter { segments[$0].rewrittenSize <= compaction.copyLimit }
+        return fitting.max { segments[$0].obsoleteBytes < segments[$1].obsoleteBytes }
+            ?? sparse.min { segments[$0].rewrittenSize < segments[$1].rewrittenSize }
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, EncodedCheckpoint) {
@@ -191,13 +201,8 @@ extension Log {
     /// Whether rewriting the segment would free enough space to be worthwhile. Freeing a quarter of the segment is
     /// enough when the disk is low on space, and a tenth when it is full.
     private func isSparse(_ segment: Segment) -> Bool {
-        // Count every byte of the new file. Otherwise a tiny segment would stay sparse after its rewrite. On a full
-        // disk, it would then be chosen for ever, instead of the segments that free space.
-        let recordBytes = segment.liveBytes + segment.systemBytes
-        let batchCount = recordBytes / Segment.markInterval + 1
-        let kept = Double(SegmentFormat.headerSize + batchCount * SegmentFormat.batchHeaderSize + recordBytes)
         let share = min(settings.rewriteShare, reserve.isShortOfSpace ? 0.1 : isLowOnSpace ? 0.25 : 1)
-        return segment.liveBytes > 0 && kept <= Double(segment.size) * (1 - share)
+        return segment.liveBytes > 0 && Double(segment.rewrittenSize) <= Double(segment.size) * (1 - share)
     }
 
     /// The segments that can be deleted because they hold no retained messages. Normally these are closed segments. On
@@ -211,6 +216,19 @@ extension Log {
         }
         return candidates.filter { segments[$0].liveBytes <= 0 && !isInRepair($0) }
     }
+}
+
+extension Segment {
+    /// The size of the file after a rewrite, in bytes. It includes all headers. Otherwise a tiny segment would stay
+    /// sparse after its rewrite.
+    fileprivate var rewrittenSize: Int {
+        let recordBytes = liveBytes + systemBytes
+        let batchCount = recordBytes / Self.markInterval + 1
+        return SegmentFormat.headerSize + batchCount * SegmentFormat.batchHeaderSize + recordBytes
+    }
+
+    /// How many bytes a rewrite frees.
+    fileprivate var obsoleteBytes: Int { size - rewrittenSize }
 }
 
 // Compaction on a full disk.
