@@ -1,5 +1,6 @@
 """Wrong passwords slow down only the client that sends them. A new password ends earlier logins."""
 
+import base64
 import http.client
 import json
 import select
@@ -86,6 +87,15 @@ def test_a_login_cannot_be_renewed_after_the_user_was_replaced(tmp_path):
         eventually("the node reloads", lambda: "configuration reloaded" in node.log.read_text())
         status, answer = node.call("POST", "/api/v1/auth/refresh", token=old)
         assert status == 401 and "the password has changed" in answer["error"]["message"]
+
+
+def test_a_renewal_cannot_remove_the_topics_claim_that_a_backend_has_added(login_node):
+    given = login(login_node, "127.0.0.9", PASSWORD)[2]["data"]["token"]
+    claims = json.loads(base64.urlsafe_b64decode(given.split(".")[1] + "=="))
+    assert login_node.call("POST", "/api/v1/auth/refresh", token=token("ann", **claims))[0] == 200
+    narrowed = token("ann", **claims, topics={"read": ["devices/#"]})
+    status, answer = login_node.call("POST", "/api/v1/auth/refresh", token=narrowed)
+    assert status == 400 and "ask the issuer" in answer["error"]["message"]
 
 
 def test_only_a_trusted_page_can_renew_the_login_in_a_cookie(tmp_path):

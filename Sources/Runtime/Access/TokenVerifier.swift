@@ -49,7 +49,9 @@ package struct TokenVerifier: Sendable {
     package func renewal(of token: String, at wall: WallTime) throws(Refusal) -> (user: String, renewal: TokenRenewal) {
         let claims = try claims(of: token)
         let principal = try claims.principal(at: wall, defaultRole: defaultRole)
-        guard let limit = try claims.renewalLimit, let passwordID = claims.passwordID else {
+        // A login token has no `topics` claim. A backend may have added one, and the new token would lose it.
+        guard let limit = try claims.renewalLimit, let passwordID = claims.passwordID, try claims.narrowing() == nil
+        else {
             throw .invalidMessage("only tokens from a login can be renewed here; ask the issuer for a new token")
         }
         guard limit > wall else { throw .authenticationFailed("the login was too long ago: log in again") }
