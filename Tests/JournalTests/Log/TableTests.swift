@@ -90,6 +90,25 @@ struct TableTests {
         #expect(payloads(page) == ["2", "4", "null", "45000"] && page.gaps.isEmpty)
     }
 
+    @Test("drops a few large old versions, however many small rows it has", arguments: [false, true])
+    mutating func largeOldVersions(restarts: Bool) throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(kind: .table)])
+        try log.store((1...1_000).map { author.row("small/\($0)", 1, payload: "1") })
+        let large = String(repeating: "1", count: 400_000)
+        try log.store((1...5).map { author.row("large", $0, payload: large) })
+        if restarts {
+            try log.close()
+            log = try Log.open(storage).log
+        }
+        _ = try log.compact(at: .at(2_000))
+        #expect(log.statistics(of: .news, generation: 1, at: .at(2_000)).messages == 1_001)
+        // One small version is not worth the work.
+        try log.store([author.row("small/1", 2, payload: "2")])
+        _ = try log.compact(at: .at(2_000))
+        #expect(log.statistics(of: .news, generation: 1, at: .at(2_000)).messages == 1_002)
+    }
+
     @Test("does not report the versions that recovery drops as lost, if another topic is damaged")
     mutating func recoveryWithDamage() throws {
         var log = try table()

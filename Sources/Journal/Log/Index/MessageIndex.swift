@@ -21,6 +21,8 @@ package struct MessageIndex: Sendable {
         /// The number and the total payload size of the retained row versions.
         var rowCount = 0
         var rowBytes: UInt64 = 0
+        /// The approximate size on disk of the old row versions.
+        var supersededBytes = 0
         var expiring = 0
         var ring: RecordBuffer?
     }
@@ -274,6 +276,7 @@ package struct MessageIndex: Sendable {
     private mutating func markSuperseded(_ row: RowIndex.Location) {
         guard let index = partitions[row.partition].index(of: row.sequence) else { return }
         partitions[row.partition][index].flags.formUnion(.superseded)
+        extras.value.supersededBytes += Int(partitions[row.partition][index].size)
     }
 
     private mutating func addRows(_ count: Int, bytes: UInt64) {
@@ -481,14 +484,22 @@ package struct MessageIndex: Sendable {
         }
     }
 
-    /// Removes and returns the old versions of table rows. Keeps an old version until its replacement is durable. Does
-    /// nothing while there are only a few old versions.
+    /// A table drops its old row versions once they take this many bytes on disk, however few they are.
+    private static let supersededByteLimit = 1 << 20
+
+    /// Removes and returns the old versions of table rows. Keeps an old version until its replacement is durable.
+    ///
+    /// Removing entries from a large index is costly. So this does nothing until the old versions are more than 1/16 of
+    /// the table's messages, or take 1 MiB.
     ///
     /// - Parameter keepsLastEntries: whether to keep the last entry of each partition, even if it is an old version.
     mutating func dropSuperseded(durable through: UInt64, keepsLastEntries: Bool) -> [Entry] {
+        guard rows.supersededCount * 16 > count || extras.value.supersededBytes >= Self.supersededByteLimit else {
+            return []
+        }
         let kept: Set<UInt64> = keepsLastEntries ? Set(partitions.map(\.lastSequence)) : []
         var sequences: [Int: Set<UInt64>] = [:]
-        for location in extras.value.rows.removeSuperseded(durable: through, of: count, keeping: kept) {
+        for location in extras.value.rows.removeSuperseded(durable: through, keeping: kept) {
             sequences[location.partition, default: []].insert(location.sequence)
         }
         var dropped: [Entry] = []
@@ -497,6 +508,8 @@ package struct MessageIndex: Sendable {
             dropped += partitions[number].remove(at: indices.sorted())
         }
         for entry in dropped { forget(entry) }
+        let remainingBytes = dropped.reduce(extras.value.supersededBytes) { $0 - Int($1.size) }
+        extras.value.supersededBytes = rows.supersededCount == 0 ? 0 : max(0, remainingBytes)
         return dropped
     }
 
@@ -578,5 +591,7 @@ extension MessageIndex {
         if expiring > 0 { extras.value.expiring = expiring }
         if duplicates.allocatedCount > 0 { extras.value.duplicates = duplicates }
         if !rows.isEmpty { extras.value.rows = rows }
+        // The file does not say how large the old versions are, so let the next compaction drop them.
+        if rows.supersededCount > 0 { extras.value.supersededBytes = Self.supersededByteLimit }
     }
 }

@@ -30,6 +30,9 @@ struct RowIndex: Sendable {
 
     var isEmpty: Bool { rows.isEmpty }
 
+    /// The number of row versions that have been replaced but are still in the log.
+    var supersededCount: Int { superseded.count }
+
     /// The newest version of every row, including deleted rows.
     var heads: [ComposedKey: RowHead] { rows.mapValues(\.head) }
 
@@ -69,13 +72,10 @@ struct RowIndex: Sendable {
     }
 
     /// Removes outdated row versions, and returns their locations. A version is removed only after its replacement is
-    /// durable. Does nothing until more than 1/16 of the table's messages are outdated.
-    ///
-    /// - Parameter count: the number of messages in the table.
+    /// durable.
     ///
     /// - Parameter kept: the local sequence numbers of versions that must stay.
-    mutating func removeSuperseded(durable through: UInt64, of count: Int, keeping kept: Set<UInt64>) -> [Location] {
-        guard superseded.count * 16 > count else { return [] }
+    mutating func removeSuperseded(durable through: UInt64, keeping kept: Set<UInt64>) -> [Location] {
         let ready = superseded.filter { $0.value.by <= through && !kept.contains($0.key) }
         // Build a new dictionary to free memory. Removing entries from the old one would not reduce its capacity.
         superseded = superseded.filter { ready[$0.key] == nil }
