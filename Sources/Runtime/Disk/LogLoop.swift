@@ -292,7 +292,7 @@ struct LogLoop: ~Copyable {
             scheduleSync(of: batch)
             start = end
             written(cost)
-            diskWatch?.countWrite(of: cost)
+            diskWatch?.countWrite(of: batch.reduce(0) { $1.record.isOfMemory ? $0 : $0 + Self.cost(of: $1.record) })
         }
     }
 
@@ -481,15 +481,17 @@ struct LogLoop: ~Copyable {
         observer.notify(.durable(through: notifiedDurable))
     }
 
-    /// Whether enough time has passed since the previous compaction, or enough records have arrived.
+    /// Whether enough time has passed since the previous compaction, or enough data has arrived.
     private var isCompactionDue: Bool {
         clocks().monotonic >= compactAt || log.appendedThrough - compactedThrough >= settings.recordsPerCompaction
+            || (diskWatch?.needsCompaction == true && !isCompacting)
     }
 
     /// Applies retention and plans the next compaction. Returns the work for the compaction thread, if there is any.
     private mutating func compact() -> CompactionTicket? {
         compactAt = clocks().monotonic + (log.isShortOfSpace ? settings.retryInterval : settings.compactionInterval)
         compactedThrough = log.appendedThrough
+        if !isCompacting { diskWatch?.compactionStarted() }
         var ticket: CompactionTicket?
         let wall = clocks().wall
         runCompactionStep { log throws(StorageError) in

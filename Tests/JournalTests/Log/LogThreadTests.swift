@@ -346,6 +346,26 @@ struct LogThreadTests {
         #expect(try Log.open(storage).recovered.lastSequence == 3)
     }
 
+    @Test("compacts early if it writes a lot while the disk is low on space")
+    func compactsInShortage() throws {
+        var author = Author()
+        var settings = LogThread.Settings()
+        settings.compactionInterval = .seconds(86_400)
+        settings.headroomPercent = 100
+        storage.capacity = 100 << 20
+        let thread = LogThread(
+            log: try Log.open(storage, settings: .small).log, storage: storage, settings: settings,
+            clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, observer: notices)
+        thread.append([author.creation(retention: Retention(messages: 1))])
+        let payload = [UInt8](repeating: UInt8(ascii: "1"), count: 1 << 20)
+        for _ in 0..<8 { thread.append([author.message(bytes: payload)]) }
+        // Compaction deletes only segments that are synced.
+        #expect(notices.durable(9))
+        for _ in 0..<9 { thread.append([author.message(bytes: payload)]) }
+        #expect(notices.first { if case .compacted(let done) = $0, done.dropped > 0 { true } else { nil } } == true)
+        thread.close()
+    }
+
     @Test("runs compaction, and returns statistics and scans")
     func housekeeping() throws {
         var author = Author()
