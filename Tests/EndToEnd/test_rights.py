@@ -169,6 +169,18 @@ def test_a_token_cannot_claim_a_group_of_the_system(tmp_path, connect_client):
         connect_client(node).ask("auth", token=token("ann", ["user"], groups=["staff$"]))
 
 
+@pytest.mark.parametrize("role", ["user", "admin"])
+def test_a_token_that_may_not_read_a_topic_cannot_open_it_to_others(guarded, connect_client, topic, role):
+    private, public = 127 << 7, 127 << 7 | 2
+    rights = {"write": [topic], "manage": [topic]}
+    device = connect_client(guarded, token("ann", [role], topics=rights))
+    device.create(topic, permission=private)
+    with pytest.raises(Refused, match="needs the right to read"):
+        device.ask("set-topic-permission", topicName=topic, permission=public)
+    reader = connect_client(guarded, token("ann", [role], topics=rights | {"read": [topic]}))
+    reader.ask("set-topic-permission", topicName=topic, permission=public)
+
+
 def test_anonymous_clients_do_not_own_the_schedules_from_before_authentication_was_enabled(tmp_path):
     with Cluster(1) as cluster:
         node = cluster[0]
