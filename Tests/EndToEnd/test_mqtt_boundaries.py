@@ -175,6 +175,21 @@ def test_a_will_or_an_alias_does_not_reach_the_twin_of_a_private_topic(guarded, 
     assert guarded.call("GET", path(f"{topic}/a%2523"))[0] == 404
 
 
+def test_the_ids_that_the_node_gives_to_messages_cannot_be_derived_from_a_session_id(guarded, connect_client, topic):
+    """With a message's id, a client that may only write could test guesses of its content."""
+    ann = token("ann", ["user"])
+    reader = connect_client(guarded, ann)
+    reader.create(topic, permission=INBOX)
+    reader.subscribe(topic)
+    for _ in range(2):
+        client = Client(guarded, password=ann, will=Will(topic))
+        assert client.publish(topic, b"home", qos=2) == 0
+        client.close()
+    ids = [event["messageId"].removeprefix("will/") for event in reader.take(4)]
+    # All sessions of an event loop have ids with the same start.
+    assert len({each[:10] for each in ids}) == 4, ids
+
+
 def test_an_open_or_hidden_twin_does_not_block_a_topic(guarded, connect_client, topic):
     ann, eve = Client(guarded, password=token("ann", ["user"])), connect_client(guarded, token("eve", ["user"]))
     assert ann.publish(f"{topic}/old%23", b"1") == 0

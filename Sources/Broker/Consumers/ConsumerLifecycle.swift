@@ -93,7 +93,7 @@ final class ConsumerLifecycle {
         let session = context.sessions[sessionIndex].participant
         let draft = Draft(
             topic: message.topic, event: message.event, key: message.key, publisher: session.user,
-            source: session.session, messageID: "will/\(session.session)/\(turn.nextNumber())",
+            source: session.session, messageID: "will/" + unguessableID(for: "\(session.session)/\(turn.nextNumber())"),
             timeToLive: message.timeToLive, payload: message.payload,
             metadata: MessageMetadata(contentType: message.contentType, headers: message.headers))
         // Count the will now. Refusing it when it is due would keep its client from reconnecting.

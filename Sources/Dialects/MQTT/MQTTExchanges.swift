@@ -11,7 +11,7 @@ struct MQTTExchanges {
     static let storedLimit = 4_096
     private static let formatVersion: UInt8 = 1
 
-    /// A prefix that makes the ids of this client's QoS 2 messages unique in the cluster.
+    /// A prefix that makes the ids of this client's QoS 2 messages unique in the cluster, and hard to guess.
     private let prefix: String
     private var lastSerial: UInt64 = 0
     private var open: [UInt16: (serial: UInt64, stage: Stage)] = [:]

@@ -18,7 +18,7 @@ struct MQTTSession {
         _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
         isLasting = handshake.expiry > .zero
-        var exchanges = MQTTExchanges(prefix: handshake.connectionName)
+        var exchanges = MQTTExchanges(prefix: unguessableID(for: handshake.connectionName))
         do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
