@@ -358,6 +358,16 @@ def test_a_schedule_does_not_recreate_a_deleted_private_row_as_a_public_one(guar
         assert told["code"] == "PERMISSION_DENIED"
 
 
+def test_the_report_of_a_failed_deletion_does_not_quote_the_key(guarded, dashboard, topic):
+    assert guarded.call("POST", "/api/v1/topics", {"name": topic, "kind": "table"})[0] == 201
+    board = dashboard(guarded, guarded.token)
+    made = add(guarded, name="delete", interval=1_000, publish={"topic": topic, "key": "SECRET", "message": None})
+    while (told := board.receive())["schedule_id"] != made["id"]:
+        pass
+    assert guarded.call("DELETE", f"/api/v1/schedules/{made['id']}")[0] == 200
+    assert told["code"] == "ROW_NOT_FOUND" and "SECRET" not in json.dumps(told)
+
+
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
     assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
     board = dashboard(guarded, guarded.token)

@@ -50,7 +50,8 @@ struct RowMessage {
         }
         guard !key.isEmpty else { throw .invalidMessage("the row's \"key\" is empty") }
         if isWrapped, let id, id != key {
-            throw .invalidMessage("the row's \"key\" \"\(key.excerpt())\" must match the message's \"id\"")
+            // Do not quote the key: this text can end up in the report of a schedule.
+            throw .invalidMessage("the row's \"key\" must match the message's \"id\"")
         }
         self.key = key
         payload = isWrapped ? view["attributes"].map { Array($0.bytes) } ?? publish.payload : publish.payload

@@ -294,7 +294,7 @@ final class ScheduleRunner: Sendable {
         writer.endArray()
         if let refusal = outcome.refusal {
             writer.key("error")
-            writer.string(reason ?? refusal.sentence)
+            writer.string(reason ?? refusal.reportedSentence)
             writer.key("code")
             writer.string(refusal.code)
         }
@@ -304,6 +304,12 @@ final class ScheduleRunner: Sendable {
 }
 
 extension Refusal {
+    /// The text for a report. It omits a row's key, because a token that may only write to the table gets the report.
+    fileprivate var reportedSentence: String {
+        guard case .rowUnknown(let table, _) = self else { return sentence }
+        return "table \"\(table)\" has no row with the schedule's key that you may read"
+    }
+
     /// Whether a retry may succeed even if the user changes nothing.
     fileprivate var isTemporary: Bool {
         switch self {
