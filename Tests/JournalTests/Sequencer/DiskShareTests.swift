@@ -131,6 +131,10 @@ struct DiskShareTests {
         #expect(states == [false, true, true, false, false])
         headroom.update(freeBytes: 40 * Self.mebibyte, logBytes: 60 * Self.mebibyte)
         #expect(headroom.isLow, "a small disk keeps half of its space")
+        headroom.update(freeBytes: 3 << 30, logBytes: 0)
+        #expect(!headroom.isLow)
+        headroom.update(freeBytes: 900 * Self.mebibyte, logBytes: 2 << 30)
+        #expect(headroom.isLow, "the headroom has space for the node's own topics")
         headroom.update(freeBytes: .max, logBytes: 1 << 40)
         #expect(!headroom.isLow)
     }

@@ -6,8 +6,8 @@ import Model
 /// disk do not count, so a small log on a large, busy disk is not low on space.
 package struct DiskHeadroom: Sendable {
     /// The smallest headroom in bytes, unless that is more than half of the space. It must hold the records that wait
-    /// to be written when the shortage begins.
-    private static let minimumBytes = 256 << 20
+    /// to be written when the shortage begins, and the node's own topics, such as `$audit`, which use no share.
+    private static let minimumBytes = 1 << 30
 
     private let percent: Int
     /// Whether the free space was below the headroom at the last update.
