@@ -72,6 +72,15 @@ def stored(client, **fields):
     return [row["status"] for row in (each["data"]["attributes"] for each in rows) if fields.items() <= row.items()]
 
 
+def test_the_row_of_a_consumer_is_not_much_larger_than_its_name(connect_client):
+    """The storage limits count the name once, but JSON needs six bytes for a control character."""
+    with Cluster(1) as (node,):
+        client = connect_client(node)
+        client.ask("open-consumer", consumer="\x01" * 1_024, expiry=60_000)
+        (row,) = client.ask("list-rows", topicName="$consumers")["messages"]
+        assert len(json.dumps(row["data"]["attributes"])) < 2_500
+
+
 def test_a_consumer_gets_what_it_missed_on_another_node(three, connect_client, consumer, topic):
     publisher = connect_client(three[0])
     publisher.create(f"{topic}/old")

@@ -159,6 +159,31 @@ struct ConsumerDirectoryTests {
         #expect(resumed == expected)
     }
 
+    @Test("lets small consumers grow only until their user is far over the limit")
+    func smallGrowth() {
+        var settings = ShardSettings()
+        settings.consumers.bytes = 40_000
+        let ledger = TestLedger(home: TestLedger.origin(1))
+        ledger.memberCount = 1
+        var directory = ConsumerDirectory(settings: settings, ledger: ledger)
+        var turn = Turn()
+        directory.load(Topics(), &turn)
+        let address = ConsumerAddress(origin: TestLedger.origin(1), loop: 0, id: 1)
+        let request = DirectoryMessage.OpenRequest(
+            address: address, account: "alice", isAdmin: false, resumes: true, expiry: .seconds(60), will: nil,
+            rights: nil)
+        let keys = (0..<1_000).map { ConsumerKey.exclusive(user: [1], name: Array("\($0)".utf8)) }
+        for key in keys { directory.open(key, request, &turn) }
+        _ = directory.drainWrites(&turn)
+        let state = ConsumerSnapshot(progress: [UInt8](repeating: 0, count: 4_000))
+        for key in keys { directory.save(key, address, state, &turn) }
+        let savedCount: Int = directory.drainWrites(&turn).count
+        #expect((500...550).contains(savedCount), "about 2 MiB of the 4 MB fit")
+        directory.save(keys[0], address, state, &turn)
+        let repeatedCount: Int = directory.drainWrites(&turn).count
+        #expect(repeatedCount == 1, "a consumer that does not grow can still save")
+    }
+
     @Test("opens no consumer before it has loaded its table")
     func loading() {
         let cluster = Directories(nodes: 1, isLoaded: false)

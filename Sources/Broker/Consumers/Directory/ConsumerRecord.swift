@@ -167,6 +167,9 @@ package struct StoredWill: Sendable {
 
 extension ConsumerRecord {
     private static let formatVersion: UInt8 = 1
+    /// How many characters of a name a row shows to operators. These copies do not count towards the storage limits,
+    /// and JSON needs up to six bytes for a character.
+    private static let shownLength = 100
 
     /// The consumer's row in the table `$consumers`, as JSON. Nodes read only the field `record`. The other fields are
     /// there for operators to read.
@@ -182,10 +185,12 @@ extension ConsumerRecord {
         }
         var writer = JSONWriter()
         writer.beginObject()
-        for (name, value) in fields + [("record", base64URLEncode(bytes.bytes))] {
+        for (name, value) in fields {
             writer.key(name)
-            writer.string(value)
+            writer.string(value.excerpt(Self.shownLength))
         }
+        writer.key("record")
+        writer.string(base64URLEncode(bytes.bytes))
         writer.endObject()
         return writer.bytes
     }

@@ -7,8 +7,12 @@ import Model
 /// needed. Its owner then clears it, and reuses it for another consumer. This keeps the table from growing with every
 /// consumer name that was ever used.
 struct ConsumerTable {
-    /// An existing consumer can always save a record of at most this many bytes, even if the storage limit is reached.
+    /// An existing consumer can save a record of at most this many bytes even if the storage limit is reached, unless
+    /// its user is far above the limit.
     private static let smallRecord = 4_096
+    /// The least number of bytes by which small records may take a user above the limit. It is more than the largest
+    /// record, so that one large consumer cannot block the small ones.
+    private static let smallestOverdraft = 2 << 20
     private static let creation = TopicCreation(
         name: .consumers, kind: .table, durability: .disk, owner: "$node", groups: [],
         settings: TopicSettings(permission: .ownerOnly))
@@ -68,7 +72,12 @@ struct ConsumerTable {
         if before == nil, usage.count >= limit.count || own.count >= limit.count / 2 {
             return .unavailable("the cluster stores at most \(limit.count) consumers, \(advice)")
         }
-        if let before, record.memorySize <= max(Self.smallRecord, before.memorySize) { return nil }
+        if let before {
+            // Small records need a limit too: 100,000 of them would take several times a user's share.
+            let share: Int = limit.bytes / 2
+            let mayGrow: Bool = own.bytes - share < max(share / 4, Self.smallestOverdraft)
+            if record.memorySize <= max(mayGrow ? Self.smallRecord : 0, before.memorySize) { return nil }
+        }
         // The sequencer never refuses the rows of this table, and closing connections does not free them.
         if ledger.isOutOfMemory { return .unavailable("this node has no memory for consumers (limits.memory-bytes)") }
         guard usage.bytes >= limit.bytes || own.bytes >= limit.bytes / 2 else { return nil }
