@@ -7,6 +7,9 @@ package struct LogSettings: Sendable {
     /// How many bytes of the newest records are cached in memory, so that reads near the end of the log need no disk
     /// access. Default 8 MiB.
     package var cacheBytes = 8 << 20
+    /// How many index entries one compaction checks in vain while it searches for expired messages. Default 1,000,000,
+    /// which takes about 0.1 s. The next compaction continues the search.
+    package var expiryBudget = 1_000_000
     /// The maximum number of messages kept for one memory topic. Default 1,000.
     package var ringMessages = 1_000
     /// The maximum number of bytes kept for one memory topic. Default 1 MiB.

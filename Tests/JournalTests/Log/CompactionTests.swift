@@ -59,6 +59,29 @@ struct CompactionTests {
         #expect(try log.follow(Self.other).sequences.isEmpty == false)
     }
 
+    @Test("spreads the search for expired messages over several rounds", arguments: [100, 1_000_000])
+    mutating func expiryInRounds(budget: Int) throws {
+        var settings = settings
+        settings.expiryBudget = budget
+        var log = try Log.open(storage, settings: settings).log
+        try log.store([author.creation(), author.creation(Self.other)])
+        // The expired messages make the search check all 1,000 entries. Only the last message frees a segment.
+        for topic in [TopicName.news, Self.other] {
+            try log.store((0..<1_000).map { author.message(topic: topic, expiry: $0 % 10 == 0 ? 1_500 : nil) })
+            try log.store([author.message(topic: topic, expiry: 1_500, payload: String(repeating: "1", count: 30_000))])
+        }
+        try log.store([author.message()])
+        var rounds = 0
+        var dropped = 0
+        while dropped < 3, rounds < 100 {
+            dropped += try log.compact(at: .at(2_000)).dropped
+            rounds += 1
+            #expect(try log.follow(Self.other).messages.allSatisfy { $0.record.message?.expiry == nil })
+        }
+        #expect(dropped == 3, "the segments of the creations and of the two large messages")
+        #expect(budget == 100 ? rounds >= 18 : rounds == 1)
+    }
+
     @Test("searches each topic once, however many segments it deletes")
     mutating func manyDeadSegments() throws {
         var log = try Log.open(storage, settings: .small).log

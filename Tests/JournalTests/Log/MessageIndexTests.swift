@@ -18,7 +18,8 @@ extension MessageIndex {
     /// Expires messages, and returns their local sequence numbers.
     fileprivate mutating func expiredSequences(at now: WallTime) -> [UInt64] {
         var sequences: [UInt64] = []
-        expire(at: now) { sequences.append($0.sequence) }
+        var budget = Int.max
+        _ = expire(at: now, from: EntryPosition(), budget: &budget) { sequences.append($0.sequence) }
         return sequences
     }
 
@@ -96,7 +97,7 @@ struct MessageIndexTests {
         for expiry: Int64? in [2_000, nil, 3_000] { index.add(author.message(expiry: expiry)) }
         var expired: [[UInt64]] = []
         for time: Int64 in [1_999, 2_000, 2_000, 9_000] { expired.append(index.expiredSequences(at: .at(time))) }
-        #expect(expired == [[], [1], [], [3]] && !index.needsMaintenance)
+        #expect(expired == [[], [1], [], [3]] && index.expiring == 0)
     }
 
     @Test("hides the later of two messages with the same id, unless the duplicate window has passed")
@@ -157,7 +158,7 @@ struct MessageIndexesTests {
         #expect(!isCompact && indexes.needingMaintenance.isEmpty)
         indexes[key] = indexes.empty
         indexes[key]?.add(author.message(.second, expiry: 2_000))
-        #expect(!isCompact && indexes.needingMaintenance == [key])
+        #expect(!isCompact && indexes.withExpiringMessages == [key])
     }
 
     @Test("list a topic once while it changes its form, and not after it was removed")

@@ -14,6 +14,7 @@ package struct CompactionProgress: Sendable {
     /// The size in bytes of the largest rewritten segment that may still fit on a full disk: half the size of the last
     /// one that did not.
     var copyLimit = Int.max
+    var expirySweep = ExpirySweep()
 
     package init() {}
 

@@ -106,10 +106,11 @@ extension Log {
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
         for definition in registry.entries.withLimitedRetention { enforceRetention(of: definition, at: now) }
+        var expired = DeadBytes()
+        let budget = settings.expiryBudget
+        compaction.expirySweep.advance(in: &topics, at: now, budget: budget) { expired.add($0) }
+        markDead(expired)
         for key in topics.needingMaintenance {
-            var expired = DeadBytes()
-            topics[key]?.expire(at: now) { expired.add($0) }
-            markDead(expired)
             topics[key]?.pruneDuplicates()
             dropOldRows(of: key, replacedThrough: durableThrough)
         }

@@ -41,7 +41,7 @@ package struct MessageIndex: Sendable {
     /// The total payload size of the messages that count towards retention.
     var streamBytes: UInt64 { bytes - min(bytes, extras.value.rowBytes) }
     /// The number of messages that have a time to live and are not marked as expired yet.
-    var expiring: Int { extras.value.expiring }
+    package var expiring: Int { extras.value.expiring }
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordBuffer? { extras.value.ring }
 
@@ -454,17 +454,32 @@ package struct MessageIndex: Sendable {
         return oldest
     }
 
+    /// The number of a partition, and an index into its entries. The default is the start of the index.
+    package struct EntryPosition: Sendable {
+        fileprivate let partition: Int
+        fileprivate let entry: Int
+
+        package init(partition: Int = 0, entry: Int = 0) { (self.partition, self.entry) = (partition, entry) }
+    }
+
     /// Marks newly expired messages. For each of them, `onExpiry` gets the index entry as it was before being marked.
-    package mutating func expire(at now: WallTime, onExpiry: (Entry) -> Void) {
-        guard expiring > 0 else { return }
+    ///
+    /// - Returns: the position at which to continue if the budget (see ``ExpirySweep``) has run out; otherwise nil.
+    package mutating func expire(
+        at now: WallTime, from start: EntryPosition, budget: inout Int, onExpiry: (Entry) -> Void
+    ) -> EntryPosition? {
+        guard expiring > 0 else { return nil }
         var expiredCount = 0
-        for number in partitions.indices {
-            partitions[number].expire(at: now) { entry in
+        defer { extras.value.expiring -= expiredCount }
+        for number in partitions.indices where number >= start.partition {
+            let first = number == start.partition ? start.entry : 0
+            let next = partitions[number].expire(at: now, from: first, budget: &budget) { entry in
                 expiredCount += 1
                 onExpiry(entry)
             }
+            if let next { return EntryPosition(partition: number, entry: next) }
         }
-        extras.value.expiring -= expiredCount
+        return nil
     }
 
     /// Removes each entry of the given segments if `isDead` returns true for that entry.
@@ -494,9 +509,7 @@ package struct MessageIndex: Sendable {
     ///
     /// - Parameter keepsLastEntries: whether to keep the last entry of each partition, even if it is an old version.
     mutating func dropSuperseded(durable through: UInt64, keepsLastEntries: Bool) -> [Entry] {
-        guard rows.supersededCount * 16 > count || extras.value.supersededBytes >= Self.supersededByteLimit else {
-            return []
-        }
+        guard hasManyOldVersions else { return [] }
         let kept: Set<UInt64> = keepsLastEntries ? Set(partitions.map(\.lastSequence)) : []
         var sequences: [Int: Set<UInt64>] = [:]
         for location in extras.value.rows.removeSuperseded(durable: through, keeping: kept) {
@@ -532,9 +545,12 @@ package struct MessageIndex: Sendable {
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }
     }
 
-    /// Whether compaction has work to do in this topic: expiring messages, dropping old versions of rows, or removing
-    /// the ids of dropped messages.
-    package var needsMaintenance: Bool { expiring > 0 || !rows.isEmpty || hasMostlyDroppedIDs }
+    /// Whether compaction must drop old versions of rows, or remove the ids of dropped messages.
+    package var needsMaintenance: Bool { hasManyOldVersions || hasMostlyDroppedIDs }
+
+    private var hasManyOldVersions: Bool {
+        extras.value.rows.supersededCount * 16 > count || extras.value.supersededBytes >= Self.supersededByteLimit
+    }
 
     private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }
 

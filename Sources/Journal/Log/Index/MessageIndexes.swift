@@ -22,6 +22,9 @@ package struct MessageIndexes: Sequence, Sendable {
     /// those topics are not checked.
     package var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
 
+    /// The topics with messages that have a time to live and are not marked as expired yet.
+    package var withExpiringMessages: [TopicGeneration] { full.compactMap { $0.value.expiring > 0 ? $0.key : nil } }
+
     /// The approximate memory used by each topic's index, in bytes. Omits topics stored as a ``SingleMessage``.
     /// Each element is computed when it is read.
     package var byteCounts: LazyMapSequence<Range<Int>, (topic: TopicName, bytes: Int)> {
