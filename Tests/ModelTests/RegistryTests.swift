@@ -102,7 +102,8 @@ struct RegistryTests {
                         change.name, generation: 1, revision: 5, settings: TopicSettings(), owner: nil)
                     registry.merge(unlimited, stamp: stamp)
                 }
-                let listed = registry.entries.withLimitedRetention.sorted { $0.name < $1.name }
+                let entries = registry.entries
+                let listed = entries.withLimitedRetention(in: 0..<entries.count).sorted { $0.name < $1.name }
                 let expected = registry.liveTopics.filter { $0.settings.retention != Retention.unlimited }
                 #expect(listed == expected, "seed \(seed)")
             }

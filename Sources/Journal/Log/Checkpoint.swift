@@ -8,7 +8,7 @@ struct Checkpoint: Sendable {
     var registry = Registry()
     var holds: [NameHold] = []
     var vector = VersionVector()
-    /// The last known offset of every partition, sorted by topic.
+    /// The last known offset of every partition, grouped by topic.
     var heads = PagedArray<Head>()
     var forgotten: [NodeID: Epoch] = [:]
     var lastTimes: [Origin: HybridTime] = [:]

@@ -11,7 +11,7 @@ extension Log {
         try adoptCheckpoint(name, of: appendedThrough)
     }
 
-    /// Builds a checkpoint of the current state.
+    /// Builds a checkpoint of the current state. Encoding it takes much longer, and any thread may do that.
     ///
     /// - Parameter durable: a location in the log. Do not write the checkpoint until the log is synced up to there.
     func checkpoint(durable: LogLocation) -> Checkpoint {
@@ -23,19 +23,7 @@ extension Log {
         checkpoint.lastTimes = epochs.lastTimes
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
-        for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. Checking for a ring buffer is not enough, so also check the registry. A disk topic
-            // can have a ring buffer too, if another node created a memory topic with the same name.
-            guard !topics.hasRing(key) || registry.topic(key.name)?.durability == .disk, let topic = topics[key] else {
-                continue
-            }
-            for partition in topic.partitions {
-                checkpoint.heads.append(
-                    Checkpoint.Head(
-                        topic: key.name, partition: partition.partition, offset: partition.head,
-                        droppedThrough: partition.droppedThrough, time: partition.lastTime))
-            }
-        }
+        checkpoint.heads = topics.headsOnDisk(in: registry)
         return checkpoint
     }
 

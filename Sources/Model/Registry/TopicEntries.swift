@@ -16,9 +16,12 @@ package struct TopicEntries: Sequence, Equatable, Sendable {
     package func makeIterator() -> PagedArray<TopicEntry>.Iterator { entries.makeIterator() }
 
     /// The existing topics that have a retention limit. Reads only one byte for each of the other topics.
-    package var withLimitedRetention: [TopicDefinition] {
+    ///
+    /// - Parameter positions: the part of `0..<count` to search. A removal moves the last entry into the gap, so a
+    ///   search in several steps must start at the end.
+    package func withLimitedRetention(in positions: Range<Int>) -> [TopicDefinition] {
         var topics: [TopicDefinition] = []
-        for position in isLimited.indices where isLimited[position] {
+        for position in positions where isLimited[position] {
             if let topic = entries[position].live { topics.append(topic) }
         }
         return topics

@@ -34,10 +34,12 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
+    /// The unfinished sweep for the next compaction, and when it last made way for other work.
+    private var pausedSweep: (sweep: RetentionSweep, since: MonotonicTime)?
     /// The earliest time for the next checkpoint between two regular compactions. Checkpoints are costly, and any
     /// topic's owner can make the log owe one.
     private var earlyCheckpointAt = MonotonicTime.zero
-    /// The log's last local sequence number when the previous compaction began.
+    /// The log's last local sequence number when the latest sweep began.
     private var compactedThrough: UInt64
     /// When to write the next batch of background records, which are records that no publisher is waiting for. The
     /// value is `.distantFuture` once such records have stopped arriving.
@@ -53,6 +55,8 @@ struct LogLoop: ~Copyable {
     /// How long one iteration of the loop may spend answering reads. ``SurveyRead`` requests, which ask where messages
     /// are on disk, have a separate time limit of the same length.
     private static let readTimeLimit = Duration.milliseconds(2)
+    /// How long a ``RetentionSweep`` runs between reads and writes.
+    private static let sweepTurn = (shortest: Duration.milliseconds(2), longest: Duration.milliseconds(100))
 
     init(
         log: Log, reads: ReadQueue, settings: LogThread.Settings, clocks: @escaping @Sendable () -> Now,
@@ -110,15 +114,17 @@ struct LogLoop: ~Copyable {
             // A deferred sync may have become due during the reads. Start it now, because `nextWakeup` sets no timer
             // for an overdue sync.
             startSyncIfDue(syncs)
-            if isCompactionDue, !hasFailed {
-                if let ticket = compact() {
+            if !hasFailed, let sweep = sweepBeforeCompaction() {
+                if let ticket = compact(finishing: sweep) {
                     isCompacting = true
                     compactions.put(ticket)
                 }
                 checkIndex(mayHaveShrunk: true)
                 writeRepairs()
             }
-            if log.owesCheckpoint, clocks().monotonic >= earlyCheckpointAt, let ticket = log.beginCheckpoint() {
+            if log.owesCheckpoint, pausedSweep == nil, clocks().monotonic >= earlyCheckpointAt,
+                let ticket = log.beginCheckpoint()
+            {
                 earlyCheckpointAt = clocks().monotonic + settings.compactionInterval
                 isCompacting = true
                 compactions.put(ticket)
@@ -162,6 +168,7 @@ struct LogLoop: ~Copyable {
         guard !reads.hasReady, !hasPostponedSurveys, defragmentations.isEmpty, indexBudget?.isMeasuring != true else {
             return now
         }
+        if pausedSweep != nil { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
@@ -354,6 +361,7 @@ struct LogLoop: ~Copyable {
         hasFailed = true
         // The log has failed, so schedule no more compactions.
         compactAt = .distantFuture
+        pausedSweep = nil
         observer.notify(.failed(error))
     }
 
@@ -487,15 +495,47 @@ struct LogLoop: ~Copyable {
             || (diskWatch?.needsCompaction == true && !isCompacting)
     }
 
-    /// Applies retention and plans the next compaction. Returns the work for the compaction thread, if there is any.
-    private mutating func compact() -> CompactionTicket? {
+    private mutating func scheduleCompaction() {
         compactAt = clocks().monotonic + (log.isShortOfSpace ? settings.retryInterval : settings.compactionInterval)
+    }
+
+    /// Starts a sweep if a compaction is due, or continues the paused one. Returns the sweep when the compaction must
+    /// begin.
+    private mutating func sweepBeforeCompaction() -> RetentionSweep? {
+        if let (sweep, since) = pausedSweep.take() {
+            // If the next compaction is already due, writers are outrunning the sweep. Finish it without a break.
+            if isCompactionDue { return sweep }
+            // Run for as long as the pause lasted, to get half of a busy thread's time.
+            let pause: Duration = clocks().monotonic - since
+            return advance(sweep, for: min(max(pause, Self.sweepTurn.shortest), Self.sweepTurn.longest))
+        }
+        guard isCompactionDue else { return nil }
+        scheduleCompaction()
         compactedThrough = log.appendedThrough
         if !isCompacting { diskWatch?.compactionStarted() }
+        return advance(RetentionSweep(), for: Self.sweepTurn.shortest)
+    }
+
+    /// Returns the sweep if it completes in the given time. Otherwise pauses it.
+    private mutating func advance(_ sweep: RetentionSweep, for duration: Duration) -> RetentionSweep? {
+        let start = clocks()
+        var sweep = sweep
+        while log.advance(&sweep, at: start.wall) {
+            let now = clocks().monotonic
+            guard now - start.monotonic >= duration else { continue }
+            pausedSweep = (sweep, now)
+            return nil
+        }
+        return sweep
+    }
+
+    /// Begins a compaction and schedules the next. Returns the work for the compaction thread, if there is any.
+    private mutating func compact(finishing sweep: RetentionSweep) -> CompactionTicket? {
+        scheduleCompaction()
         var ticket: CompactionTicket?
         let wall = clocks().wall
         runCompactionStep { log throws(StorageError) in
-            let (done, next) = try log.beginCompaction(at: wall)
+            let (done, next) = try log.beginCompaction(at: wall, finishing: sweep)
             ticket = next
             return done
         }
@@ -540,6 +580,7 @@ extension LogThread.Settings {
     /// A compaction starts early after this many records.
     ///
     /// The old version of an overwritten row takes about 100 bytes of memory until the next compaction. This number
-    /// keeps the old versions below a quarter of ``indexBytes``, however fast clients write.
+    /// keeps the old versions below a quarter of ``indexBytes``, however fast clients write. They can reach
+    /// half of it if writers outrun a sweep.
     fileprivate var recordsPerCompaction: UInt64 { indexBytes.map { UInt64(max($0 / 4 / 100, 10_000)) } ?? .max }
 }

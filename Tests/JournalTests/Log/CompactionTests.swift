@@ -82,15 +82,72 @@ struct CompactionTests {
         #expect(budget == 100 ? rounds >= 18 : rounds == 1)
     }
 
-    @Test("searches each topic once, however many segments it deletes")
+    @Test("searches only the topics with entries in the deleted segments, and each of them once")
     mutating func manyDeadSegments() throws {
-        var log = try Log.open(storage, settings: .small).log
+        var settings = LogSettings.small
+        settings.rewriteShare = 1
+        var log = try Log.open(storage, settings: settings).log
         let names = (0..<20).map { TopicName.topic("topic/\($0)") }
         try log.store([author.creation()] + names.map { author.creation($0) })
-        for _ in 0..<300 { try log.store([author.message()]) }
-        try log.store(names.map { author.message(topic: $0) } + [author.destruction()])
+        for _ in 0..<300 { try log.store([author.message(expiry: 1_500)]) }
+        try log.store((names + names.prefix(10)).map { author.message(topic: $0) })
         let done = try log.compact(at: .at(2_000))
-        #expect(done.dropped > 5 && done.searchedTopics == names.count * (1 + done.rewritten))
+        #expect(done.dropped > 5 && done.searchedTopics == 1)
+    }
+
+    @Test("applies retention in steps, and misses no topic if others are deleted in between")
+    mutating func sweepInSteps() throws {
+        var log = try Log.open(storage, settings: settings).log
+        let names = (0..<1_000).map { TopicName.topic("topic/\($0)") }
+        // After a purge, a deletion moves the registry's last entry.
+        try log.append([author.system(.purge(.begun))])
+        for name in names { try log.append([author.creation(name, retention: Retention(messages: 1))]) }
+        // A missed topic would keep the segment of its first message alive until the second compaction.
+        for name in Array(names.reversed()) + names { try log.append([author.message(topic: name)]) }
+        try log.syncNow()
+        var sweep = RetentionSweep()
+        var steps = 0
+        while log.advance(&sweep, at: .at(2_000)) {
+            try log.store([author.destruction(names[steps * 7])])
+            steps += 1
+        }
+        #expect(steps >= 8)
+        let begun = try log.beginCompaction(at: .at(2_000), finishing: sweep).ticket
+        let done = try log.completeCompaction(try #require(begun).perform(on: storage))
+        let again = try log.compact(at: .at(2_000))
+        #expect(done.dropped > 0 && again.dropped == 0)
+    }
+
+    @Test("finishes a search for expired messages whose topic is deleted meanwhile")
+    mutating func expiryOfDeletedTopic() throws {
+        var settings = settings
+        settings.expiryBudget = 100
+        var log = try Log.open(storage, settings: settings).log
+        try log.store([author.creation(), author.creation(Self.other)])
+        try log.store([author.message(expiry: 1_500, payload: String(repeating: "1", count: 30_000))])
+        try log.store((0..<1_000).map { author.message(topic: Self.other, expiry: $0 % 10 == 0 ? 1_500 : nil) })
+        _ = try log.compact(at: .at(2_000))
+        try log.store([author.destruction(Self.other)])
+        _ = try log.compact(at: .at(2_000))
+        #expect(log.segmentCount == 1)
+    }
+
+    @Test("writes a checkpoint of the state at its start, although the log has changed since")
+    mutating func checkpointOfStart() throws {
+        var log = try sparse()
+        let (single, late) = (TopicName.topic("single"), TopicName.topic("late"))
+        try log.store([author.creation(single), author.message(topic: single)])
+        let begun = try log.beginCompaction(at: .at(2_000)).ticket
+        var random = RandomSource(seed: 1)
+        let earlier = storage.afterPowerLoss(random: &random)
+        try log.store([author.creation(late), author.message(topic: single), author.message(topic: Self.other)])
+        _ = try #require(begun).perform(on: earlier)
+        // Without the segments, recovery knows only what the checkpoint says.
+        for name in try earlier.list() where !name.hasPrefix("checkpoint-") { try earlier.remove(name) }
+        let (opened, recovered) = try Log.open(earlier, settings: settings)
+        #expect(opened.registry.topic(single) != nil && opened.registry.topic(late) == nil)
+        #expect(recovered.heads[single] == Cursor([Origin.first.partition: 1]))
+        #expect(recovered.heads[Self.other] == Cursor([Origin.first.partition: 8]))
     }
 
     @Test("leaves no data unsynced that a concurrent sync reports as durable", arguments: 1...20 as ClosedRange<UInt64>)

@@ -366,6 +366,28 @@ struct LogThreadTests {
         thread.close()
     }
 
+    @Test("finishes a sweep that it has paused, even if the next one is due first", arguments: [10_000, 20])
+    func pausedSweep(milliseconds: Int) throws {
+        var author = Author()
+        var settings = LogThread.Settings()
+        settings.compactionInterval = .milliseconds(milliseconds)
+        var log = try Log.open(storage, settings: .small).log
+        // A sweep reaches the oldest topic last.
+        try log.store([author.creation(retention: Retention(messages: 1))])
+        try log.store((0..<2_000).map { author.creation(.topic("topic/\($0)")) })
+        for _ in 0..<300 { try log.store([author.message()]) }
+        // Each reading of the clock uses up the sweep's shortest turn.
+        let readings = Atomic(0)
+        let thread = LogThread(
+            log: log, storage: storage, settings: settings,
+            clocks: {
+                let elapsed = Duration.milliseconds(3 * readings.add(1, ordering: .relaxed).newValue)
+                return Now(monotonic: MonotonicTime.zero + elapsed, wall: .at(2_000))
+            }, observer: notices)
+        #expect(notices.first { if case .compacted(let done) = $0 { done.dropped > 5 } else { nil } } == true)
+        thread.close()
+    }
+
     @Test("runs compaction, and returns statistics and scans")
     func housekeeping() throws {
         var author = Author()

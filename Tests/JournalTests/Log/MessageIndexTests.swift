@@ -155,7 +155,7 @@ struct MessageIndexesTests {
     mutating func notSingle() {
         indexes[key] = indexes.empty
         indexes[key]?.add(author.message(.first, id: "x"))
-        #expect(!isCompact && indexes.needingMaintenance.isEmpty)
+        #expect(!isCompact && indexes.needingMaintenance(in: 0..<1).isEmpty)
         indexes[key] = indexes.empty
         indexes[key]?.add(author.message(.second, expiry: 2_000))
         #expect(!isCompact && indexes.withExpiringMessages == [key])

@@ -5,7 +5,7 @@ import Model
 package struct CompactionTicket: Sendable {
     /// The checkpoint to write, and the ticket for syncing the log to disk. The log must be synced first. Otherwise,
     /// after a crash, the checkpoint could refer to records that never reached the disk.
-    let checkpoint: (sync: SyncTicket, name: String, content: EncodedCheckpoint)?
+    let checkpoint: (sync: SyncTicket, name: String, content: Checkpoint)?
     /// The current lengths of the segments. They are written to disk only if they differ from the previously saved
     /// lengths, `knownLengths`.
     let lengths: SegmentLengths
@@ -23,7 +23,7 @@ package struct CompactionTicket: Sendable {
         }
         do throws(StorageError) {
             if let checkpoint {
-                try checkpoint.content.write(to: checkpoint.name, in: storage)
+                try checkpoint.content.encode().write(to: checkpoint.name, in: storage)
                 outcome.hasCheckpoint = true
             }
             try rewrite(in: storage, &outcome)

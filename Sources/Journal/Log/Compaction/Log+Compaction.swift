@@ -2,7 +2,7 @@ import Model
 
 // Compaction frees the disk space of dead records: those that the log no longer retains.
 //
-// It has two steps. First, the log finds the dead records without disk access, and lists the necessary writes and syncs
+// It has two parts. First, the log finds the dead records without disk access, and lists the necessary writes and syncs
 // in a `CompactionTicket`. Then another thread performs those writes and syncs while the log stays in use.
 
 extension Log {
@@ -20,11 +20,14 @@ extension Log {
     /// Perform the ticket on any thread, then pass its outcome to ``completeCompaction(_:)``.
     ///
     /// If the disk is full, this call does the whole compaction itself and returns no ticket.
+    ///
+    /// - Parameter sweep: the compaction first finishes this sweep without a break. To avoid that pause, complete the
+    ///   sweep beforehand with ``advance(_:at:)``.
     package mutating func beginCompaction(
-        at now: WallTime
+        at now: WallTime, finishing sweep: RetentionSweep = RetentionSweep()
     ) throws(StorageError) -> (done: CompactionSummary, ticket: CompactionTicket?) {
         if let failure { throw failure }
-        var done = applyLimits(at: now)
+        var done = applyLimits(at: now, finishing: sweep)
         guard !compaction.isRunning else { return (done, nil) }
         guard reserve.isShortOfSpace else {
             compaction.copyLimit = .max
@@ -119,18 +122,19 @@ extension Log {
             ?? sparse.min { segments[$0].rewrittenSize < segments[$1].rewrittenSize }
     }
 
-    private func syncedCheckpoint() -> (SyncTicket, String, EncodedCheckpoint) {
+    private func syncedCheckpoint() -> (SyncTicket, String, Checkpoint) {
         // Do not use `nextSync()` here. It clears `isDirectoryDirty`, so the next regular sync would skip the
         // directory. If that sync ran before the checkpoint's sync, it would report new files as durable too early.
         let sync = syncTicket()
-        return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
+        return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)))
     }
 
     /// The local sequence numbers of the retained messages in a segment, ascending.
     private func liveSequences(in number: UInt32) -> [UInt64] {
         let segment = segments[number]
         var live: [UInt64] = []
-        for topic in topics.values {
+        for key in topics.candidates(inSegments: [number]) {
+            guard let topic = topics[key] else { continue }
             for partition in topic.partitions {
                 var index = partition.firstIndex { $0.sequence >= segment.firstSequence }
                 while index < partition.count, partition[index].sequence <= segment.lastSequence {
@@ -181,11 +185,11 @@ extension Log {
         }
     }
 
-    /// Removes entries of the given segments from the index. This visits every topic, so pass all segments at once.
+    /// Removes entries of the given segments from the index. This checks every topic, so pass all segments at once.
     private mutating func forgetEntries(
         of numbers: Set<UInt32>, into done: inout CompactionSummary, where isDead: (Entry) -> Bool
     ) {
-        for key in topics.keys {
+        for key in topics.candidates(inSegments: numbers, where: isDead) {
             topics[key]?.remove(inSegments: numbers, where: isDead)
             done.searchedTopics += 1
         }

@@ -36,7 +36,8 @@ extension Log {
         enforceRetention(of: definition, at: now)
     }
 
-    private mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime) {
+    /// Like ``enforceRetention(on:at:)``, but with the limits of the given definition.
+    mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime) {
         let retention = definition.settings.retention
         guard retention != .unlimited, definition.kind == .stream else { return }
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
@@ -103,17 +104,14 @@ extension Log {
     }
 
     /// Drops the messages that exceed a retention limit or whose time to live has passed.
-    mutating func applyLimits(at now: WallTime) -> CompactionSummary {
+    mutating func applyLimits(at now: WallTime, finishing sweep: RetentionSweep) -> CompactionSummary {
         var done = CompactionSummary()
-        for definition in registry.entries.withLimitedRetention { enforceRetention(of: definition, at: now) }
+        var sweep = sweep
+        while advance(&sweep, at: now) {}
         var expired = DeadBytes()
         let budget = settings.expiryBudget
         compaction.expirySweep.advance(in: &topics, at: now, budget: budget) { expired.add($0) }
         markDead(expired)
-        for key in topics.needingMaintenance {
-            topics[key]?.pruneDuplicates()
-            dropOldRows(of: key, replacedThrough: durableThrough)
-        }
         done.forgotten = forgetEpochs(at: now)
         return done
     }
@@ -134,15 +132,11 @@ extension Log {
     /// - The epoch's last record is older than `epochMemory`.
     private mutating func forgetEpochs(at now: WallTime) -> [Origin] {
         let candidates = epochs.ended(before: now - settings.epochMemory)
-        guard !candidates.isEmpty else { return [] }
-        var held: Set<Origin> = []
-        for topic in topics.values {
-            for partition in topic.partitions where !partition.isEmpty { held.insert(partition.partition.origin) }
-        }
-        let ended = candidates.filter { !held.contains($0) }.sorted()
-        guard !ended.isEmpty else { return [] }
-        let gone = Set(ended)
-        for key in Array(topics.keys) { topics[key]?.forgetPartitions { gone.contains($0.partition.origin) } }
+        let gone = topics.originsWithoutMessages(among: Set(candidates))
+        guard !gone.isEmpty else { return [] }
+        // A compact index has no empty partition.
+        for key in topics.keysOfFullIndexes { topics[key]?.forgetPartitions { gone.contains($0.partition.origin) } }
+        let ended = gone.sorted()
         for origin in ended {
             vector.remove(origin)
             epochs.forget(origin)

@@ -48,7 +48,7 @@ struct CompactRecord: Sendable {
 
     /// The fields that usually stay the same while one client publishes to many topics. An instance takes 96 bytes.
     final class CommonFields: Sendable {
-        fileprivate let origin: Origin
+        let origin: Origin
         fileprivate let event: String
         fileprivate let publisher: String
         fileprivate let source: String

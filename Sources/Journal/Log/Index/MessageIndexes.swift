@@ -16,11 +16,84 @@ package struct MessageIndexes: Sequence, Sendable {
     package init(deduplication: MessageIndex.Deduplication) { empty = MessageIndex(deduplication: deduplication) }
 
     var keys: [TopicGeneration] { full.keys + singles.keys }
-    var values: some Sequence<MessageIndex> { lazy.map(\.value) }
+    /// The topics that are not stored as a ``SingleMessage``.
+    var keysOfFullIndexes: [TopicGeneration] { full.keys }
+
+    /// The last offset of each partition of each disk topic.
+    func headsOnDisk(in registry: Registry) -> PagedArray<Checkpoint.Head> {
+        var heads = PagedArray<Checkpoint.Head>()
+        // A ring buffer does not prove that a topic is a memory topic. A disk topic can have one too, if another node
+        // created a memory topic with the same name.
+        func isDiskTopic(_ key: TopicGeneration) -> Bool { registry.topic(key.name)?.durability == .disk }
+        func add(_ index: MessageIndex, of key: TopicGeneration) {
+            for partition in index.partitions {
+                heads.append(
+                    Checkpoint.Head(
+                        topic: key.name, partition: partition.partition, offset: partition.head,
+                        droppedThrough: partition.droppedThrough, time: partition.lastTime))
+            }
+        }
+        for (key, index) in full where index.ring == nil || isDiskTopic(key) { add(index, of: key) }
+        for (key, single) in singles {
+            if case .onDisk(let stored) = single {
+                heads.append(
+                    Checkpoint.Head(
+                        topic: key.name, partition: Partition(origin: stored.origin, generation: key.generation),
+                        offset: stored.entry.offset, droppedThrough: 0, time: stored.entry.time))
+            } else if isDiskTopic(key) {
+                add(expanded(single, of: key), of: key)
+            }
+        }
+        return heads
+    }
 
     /// The topics for which ``MessageIndex/needsMaintenance`` is true. It is never true for a ``SingleMessage``, so
     /// those topics are not checked.
-    package var needingMaintenance: [TopicGeneration] { full.compactMap { $0.value.needsMaintenance ? $0.key : nil } }
+    ///
+    /// - Parameter positions: the full indexes to check (see ``position(of:)``).
+    package func needingMaintenance(in positions: Range<Int>) -> [TopicGeneration] {
+        positions.compactMap { full[valueAt: $0].needsMaintenance ? full.key(at: $0) : nil }
+    }
+
+    /// The topics that may have a matching entry in one of the segments. The search is fast, because it expands no
+    /// compact index and unpacks no entries.
+    func candidates(
+        inSegments segments: Set<UInt32>, where matches: (Entry) -> Bool = { _ in true }
+    ) -> [TopicGeneration] {
+        guard let first = segments.min(), let last = segments.max() else { return [] }
+        func isWanted(_ entry: Entry) -> Bool {
+            (first...last).contains(entry.segment) && matches(entry) && segments.contains(entry.segment)
+        }
+        var found: [TopicGeneration] = []
+        for position in 0..<full.count {
+            let partitions = full[valueAt: position].partitions
+            if partitions.contains(where: { $0.mayHaveEntry(inSegments: first...last, where: isWanted) }) {
+                found.append(full.key(at: position))
+            }
+        }
+        for position in 0..<singles.count {
+            if case .onDisk(let stored) = singles[valueAt: position], isWanted(stored.entry) {
+                found.append(singles.key(at: position))
+            }
+        }
+        return found
+    }
+
+    /// Those of the origins from which no topic retains a message. Does not expand a compact index.
+    func originsWithoutMessages(among origins: Set<Origin>) -> Set<Origin> {
+        var remaining = origins
+        for position in 0..<full.count {
+            if remaining.isEmpty { break }
+            for index in full[valueAt: position].partitions where !index.isEmpty {
+                remaining.remove(index.partition.origin)
+            }
+        }
+        for position in 0..<singles.count {
+            if remaining.isEmpty { break }
+            remaining.remove(singles[valueAt: position].origin)
+        }
+        return remaining
+    }
 
     /// The topics with messages that have a time to live and are not marked as expired yet.
     package var withExpiringMessages: [TopicGeneration] { full.compactMap { $0.value.expiring > 0 ? $0.key : nil } }
@@ -175,6 +248,14 @@ private enum SingleMessage: Sendable {
         case .onDisk: nil
         case .inMemory(let compact): compact.sequence
         case .wholeInMemory(_, let sequence, _): sequence
+        }
+    }
+
+    var origin: Origin {
+        switch self {
+        case .onDisk(let stored): stored.origin
+        case .inMemory(let compact): compact.common.origin
+        case .wholeInMemory(let record, _, _): record.origin
         }
     }
 

@@ -81,6 +81,11 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return ranges.joined()
     }
 
+    /// Whether `mayMatch` accepts a block, or `matches` accepts an element that is not in a block yet.
+    func mayContain(inBlocksWhere mayMatch: (PackedBlock) -> Bool, matches: (Element) -> Bool) -> Bool {
+        blocks.contains { mayMatch($0.rows) } || tail.contains(where: matches)
+    }
+
     /// Counts the elements in `range` that match. If `allMatch` returns true for a block, its elements are counted
     /// without unpacking them.
     func countMatches(in range: Range<Int>, allMatch: (PackedBlock) -> Bool, matches: (Element) -> Bool) -> Int {

@@ -166,6 +166,13 @@ struct PartitionIndex: Sendable {
             .filter { storage[$0].segment == segment }
     }
 
+    /// A quick check for a matching entry in these segments. It has false positives, but no false negatives.
+    func mayHaveEntry(inSegments segments: ClosedRange<UInt32>, where matches: (Entry) -> Bool) -> Bool {
+        let numbers = UInt64(segments.lowerBound)...UInt64(segments.upperBound)
+        return storage.mayContain(
+            inBlocksWhere: { $0.bounds(ofColumn: Entry.Column.segment).overlaps(numbers) }, matches: matches)
+    }
+
     /// Returns the ascending indices of the first `limit` matching entries in the given segments, from `start` on.
     func indices(inSegments segments: Set<UInt32>, from start: Int, limit: Int, where matches: (Entry) -> Bool) -> [Int]
     {

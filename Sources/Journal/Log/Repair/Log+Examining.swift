@@ -116,7 +116,7 @@ extension Log {
     /// Updates the `damaged` flag of every message in a segment. The flag is set if the message lies in one of `parts`,
     /// and cleared otherwise.
     private mutating func markEntries(of number: UInt32, _ parts: [Repairs.Part]) {
-        for key in Array(topics.keys) {
+        for key in topics.candidates(inSegments: [number]) {
             let (damaged, whole) = topics[key]!.markDamaged(inSegment: number, parts.map(\.range))
             for entry in damaged { subtractLiveBytes(entry) }
             for entry in whole where !entry.flags.contains(.expired) { segments[number].liveBytes += Int(entry.size) }
