@@ -126,8 +126,13 @@ private final class Directories {
 
 @Suite("The consumer directory")
 struct ConsumerDirectoryTests {
-    @Test("puts a deleted state back unless its user is far over the limit", arguments: [1, 21_000, 30_000])
-    func restoring(otherBytes: Int) {
+    @Test(
+        "puts a deleted state back unless its user is far over the limit",
+        arguments: [
+            (10_000, 1, true), (10_000, 21_000, true), (10_000, 30_000, false), (1_000, 30_000, true),
+            (1_000, 3_000_000, false),
+        ] as [(Int, Int, Bool)])
+    func restoring(bytes: Int, otherBytes: Int, isRestored: Bool) {
         var settings = ShardSettings()
         settings.consumers.bytes = 40_000
         let ledger = TestLedger(home: TestLedger.origin(1))
@@ -142,7 +147,7 @@ struct ConsumerDirectoryTests {
                 rights: nil)
         }
         let other = ConsumerKey.exclusive(user: [1], name: [3])
-        let state = ConsumerSnapshot(progress: [UInt8](repeating: 0, count: 10_000))
+        let state = ConsumerSnapshot(progress: [UInt8](repeating: 0, count: bytes))
         let otherState = ConsumerSnapshot(progress: [UInt8](repeating: 0, count: otherBytes))
         directory.open(key, request(expiry: 60), &turn)
         directory.close(key, address, state, expiry: nil, keepsWill: false, &turn)
@@ -155,7 +160,7 @@ struct ConsumerDirectoryTests {
         for (message, _, _) in turn.peerMessages {
             if case .directory(.granted(_, _, let snapshot)) = message { resumed.append(snapshot != nil) }
         }
-        let expected: [Bool] = [false, true, false, otherBytes < 25_000]
+        let expected: [Bool] = [false, true, false, isRestored]
         #expect(resumed == expected)
     }
 

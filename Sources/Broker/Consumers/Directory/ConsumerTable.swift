@@ -73,9 +73,7 @@ struct ConsumerTable {
             return .unavailable("the cluster stores at most \(limit.count) consumers, \(advice)")
         }
         if let before {
-            // Small records need a limit too: 100,000 of them would take several times a user's share.
-            let share: Int = limit.bytes / 2
-            let mayGrow: Bool = own.bytes - share < max(share / 4, Self.smallestOverdraft)
+            let mayGrow = hasRoomForSmallRecord(ownBytes: own.bytes)
             if record.memorySize <= max(mayGrow ? Self.smallRecord : 0, before.memorySize) { return nil }
         }
         // The sequencer never refuses the rows of this table, and closing connections does not free them.
@@ -89,12 +87,19 @@ struct ConsumerTable {
     /// Other consumers may have taken the room meanwhile, on any node. So the state may exceed the limits on bytes, but
     /// only by a quarter. Otherwise a user could gain more room with every failed resume.
     func canRestore(_ record: ConsumerRecord, isAdmin: Bool) -> Bool {
-        if record.memorySize <= Self.smallRecord { return true }
         let own: Int = isAdmin ? 0 : (usageOfAccounts[record.account]?.bytes ?? 0)
-        let share: Int = limit.bytes / 2
-        guard own - share < share / 4 else { return false }
-        return usage.bytes - limit.bytes < limit.bytes / 4
+        if record.memorySize <= Self.smallRecord { return hasRoomForSmallRecord(ownBytes: own) }
+        return Self.isWithinMargin(own, of: limit.bytes / 2) && Self.isWithinMargin(usage.bytes, of: limit.bytes)
     }
+
+    /// Small records may exceed a user's share, but not without limit: 100,000 of them would take several shares.
+    private func hasRoomForSmallRecord(ownBytes: Int) -> Bool {
+        let share: Int = limit.bytes / 2
+        return Self.isWithinMargin(ownBytes, of: share) || ownBytes - share < Self.smallestOverdraft
+    }
+
+    /// Whether `bytes` exceeds `limit` by less than a quarter.
+    private static func isWithinMargin(_ bytes: Int, of limit: Int) -> Bool { bytes - limit < limit / 4 }
 
     // MARK: Writing
 
