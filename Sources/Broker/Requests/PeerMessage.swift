@@ -64,6 +64,21 @@ package enum PeerMessage: Sendable {
         }
     }
 
+    /// What the sending shard must get back if this message cannot be delivered; nil if it ignores the loss.
+    ///
+    /// Returned messages wait for their event loop without a limit of their own. So only the kinds that were counted
+    /// when they were sent may keep their payloads: requests and group messages.
+    package var lossReport: PeerMessage? {
+        switch self {
+        case .request, .work, .consumer(.assigned): self
+        case .consumer(.inquiry), .deliveryAcknowledged, .instruction, .registryProbe: self
+        case .reply(let id, _, let isLast, let session): .reply(id, payload: [], isLast: isLast, from: session)
+        case .consumer(.answer), .consumer(.denied), .consumer(.admitted), .consumer(.returned), .directory: nil
+        case .numbering, .census, .counted, .webhooksDone, .registryProgress: nil
+        case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: nil
+        }
+    }
+
     /// Whether this message may be queued for a peer even if client traffic has filled the queue. True only for the
     /// kinds of message that can revoke rights or confirm a revocation.
     ///

@@ -267,7 +267,7 @@ extension Shard {
     }
 
     /// Called when a message could not be delivered to another event loop. The operation that depends on the message
-    /// then either tries again or ends.
+    /// then either tries again or ends. The runtime may pass only the message's ``PeerMessage/lossReport``.
     package func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

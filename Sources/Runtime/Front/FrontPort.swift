@@ -167,9 +167,10 @@ package final class FrontPort: MailboxReader {
         }
     }
 
-    /// Gives an undeliverable message back to the loop that sent it.
+    /// Gives an undeliverable message back to the loop that sent it, if that loop needs it.
     package func returnUndelivered(_ peerMessage: PeerMessage) {
-        run { $0.peerMessages.returnUndelivered(peerMessage, on: $0) }
+        guard let report = peerMessage.lossReport else { return }
+        run { $0.peerMessages.returnUndelivered(report, on: $0) }
     }
 
     /// Reports which other nodes are alive and reachable.

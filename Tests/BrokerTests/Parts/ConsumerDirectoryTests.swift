@@ -7,6 +7,8 @@ private let key = ConsumerKey.exclusive(user: [1], name: [2])
 /// The directories of a cluster, which all know one consumer. Their tables are not replicated.
 private final class Directories {
     var time = Duration.zero
+    /// The consumer that is opened, saved and closed.
+    var consumer = key
     /// If true, the messages between the nodes are lost.
     var isPartitioned = false
     /// If true, the messages between the nodes wait until the test delivers them.
@@ -50,25 +52,25 @@ private final class Directories {
             address: address(id, node), account: "alice", isAdmin: false, resumes: resumes, expiry: expiry, will: nil,
             rights: nil)
         openCount += 1
-        return run(on: node) { $0.open(key, request, &$1) }
+        return run(on: node) { $0.open(consumer, request, &$1) }
     }
 
     func save(_ id: ConsumerID, progress: UInt8) -> [String] {
-        run(on: 1) { $0.save(key, address(id, 1), ConsumerSnapshot(progress: [progress]), &$1) }
+        run(on: 1) { $0.save(consumer, address(id, 1), ConsumerSnapshot(progress: [progress]), &$1) }
     }
 
     /// Closes the consumer on node 1.
     @discardableResult
-    func close(_ id: ConsumerID, progress: UInt8?) -> [String] {
-        let snapshot = progress.map { ConsumerSnapshot(progress: [$0]) }
-        return run(on: 1) { $0.close(key, address(id, 1), snapshot, expiry: nil, keepsWill: false, &$1) }
+    func close(_ id: ConsumerID, progress: UInt8?, size: Int = 1) -> [String] {
+        let snapshot = progress.map { ConsumerSnapshot(progress: [UInt8](repeating: $0, count: size)) }
+        return run(on: 1) { $0.close(consumer, address(id, 1), snapshot, expiry: nil, keepsWill: false, &$1) }
     }
 
     /// Closes the consumers that were told to close, as their event loops would.
     func closeEvicted() {
         for (id, node) in exchange(&evicted, with: []) {
             holders.remove(id)
-            run(on: node) { $0.close(key, address(id, node), nil, expiry: nil, keepsWill: false, &$1) }
+            run(on: node) { $0.close(consumer, address(id, node), nil, expiry: nil, keepsWill: false, &$1) }
         }
     }
 
@@ -187,6 +189,47 @@ struct ConsumerDirectoryTests {
         directory.save(keys[0], address, state, &turn)
         let repeatedCount: Int = directory.drainWrites(&turn).count
         #expect(repeatedCount == 1, "a consumer that does not grow can still save")
+    }
+
+    @Test("limits the claims for a large record, even if they write nothing", arguments: [0, 60], [false, true])
+    func repeatedClaims(expiry: Int, resumes: Bool) {
+        let cluster = Directories(nodes: 2)
+        cluster.open(1)
+        cluster.close(1, progress: 7, size: 1 << 20)
+        cluster.delaysMessages = true
+        for id: ConsumerID in 2...100 { cluster.open(id, resumes: resumes, expiry: .seconds(expiry)) }
+        let burst: Int = cluster.delayed.count
+        #expect((15...17).contains(burst))
+        cluster.time += .seconds(1)
+        cluster.open(101, resumes: resumes, expiry: .seconds(expiry))
+        #expect(cluster.delayed.count == burst + 1)
+    }
+
+    @Test("starts a group for a user in debt if the group has another user")
+    func sharedDebt() {
+        let cluster = Directories(nodes: 2)
+        cluster.consumer = .group(.everything, name: [1])
+        cluster.open(1)
+        cluster.close(1, progress: 7, size: 1 << 20)
+        cluster.delaysMessages = true
+        for id: ConsumerID in 2...100 { cluster.open(id, resumes: false) }
+        let burst: Int = cluster.delayed.count
+        cluster.run(on: 1) { $0.setUsers(["alice", "bob"], of: cluster.consumer, &$1) }
+        cluster.open(101, resumes: false)
+        #expect(burst < 20 && cluster.delayed.count == burst + 1)
+    }
+
+    @Test("answers only a node's latest inquiry, and does not want the answer back if it is lost")
+    func replacedInquiries() {
+        let cluster = Directories(nodes: 2)
+        cluster.open(1)
+        for id: ConsumerID in 2...50 { cluster.open(id, on: 2) }
+        cluster.delaysMessages = true
+        cluster.close(1, progress: 7)
+        let isReturned: [Bool] = cluster.delayed.map { PeerMessage.consumer($0.message).lossReport != nil }
+        #expect(isReturned == [false])
+        cluster.deliver(from: 1, to: 2)
+        #expect(cluster.holders.contains(50))
     }
 
     @Test("opens no consumer before it has loaded its table")

@@ -56,6 +56,9 @@ package struct ConsumerDirectory {
     /// instead. With a single budget, frequent saves could keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
+    /// Limits the records that peers send in answer to claims. Groups count separately, because other members can make
+    /// a user pay for them.
+    private var claimBudgets = (consumers: WriteBudget(), groups: WriteBudget())
     /// The writes made since the last call of `drainWrites`, if a consumer is waiting for them. `holder` is the address
     /// of that consumer. The consumer must be notified once the write is replicated.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
@@ -215,9 +218,23 @@ package struct ConsumerDirectory {
         if let rights = request.rights, claims[key]?.request?.rights?.exceeds(rights) == true {
             return turn.send(.saved(request.address.id, .unavailable(Self.contention)), to: request.address)
         }
+        guard chargeClaim(key, to: request.account, at: turn.now.monotonic) else {
+            return turn.send(.saved(request.address.id, .rateLimited), to: request.address)
+        }
         abandonClaim(key, &turn)
         if let holder = holders[key] { turn.send(.evicted(holder.address.id), to: holder.address) }
         startClaim(key, for: request, &turn)
+    }
+
+    /// Charges a user for the stored record, which every peer sends even if the claim is abandoned or writes nothing.
+    /// Returns false if the user must wait.
+    ///
+    /// Any connected user of a group can pay, so that one user's debt cannot keep the group from starting.
+    private mutating func chargeClaim(_ key: ConsumerKey, to account: String, at now: MonotonicTime) -> Bool {
+        // Unlike `size`, this grows with the levels of the filters, which take time to decode.
+        guard let size = table[key]?.memorySize, size > WriteBudget.freeBytes else { return true }
+        guard key.isGroup else { return claimBudgets.consumers.charge(size, toOneOf: [account], at: now) }
+        return claimBudgets.groups.charge(size, toOneOf: [account] + (usersOfGroups[key] ?? []), at: now)
     }
 
     /// Charges the user's ``WriteBudget`` for the record that is written when a consumer opens. Returns false if the
@@ -353,6 +370,8 @@ package struct ConsumerDirectory {
         }
         abandonClaim(key, &turn)
         if let holder = holders[key] { turn.send(.evicted(holder.address.id), to: holder.address) }
+        // A node has one claim for each consumer, so it would ignore the answers to its earlier inquiries.
+        inquiries[key]?.removeAll { $0.origin == inquiry.origin }
         inquiries[key, default: []].append(inquiry)
         proceed(key, &turn)
     }
@@ -482,7 +501,7 @@ package struct ConsumerDirectory {
         for key in table.keys { reviews.append(key, &turn) }
     }
 
-    mutating func setUsers(_ users: [String], of group: ConsumerKey, _ turn: inout Turn) {
+    package mutating func setUsers(_ users: [String], of group: ConsumerKey, _ turn: inout Turn) {
         usersOfGroups[group] = users.isEmpty ? nil : users
         reviews.append(group, &turn)
     }

@@ -30,6 +30,13 @@ package struct WriteBudget {
         fullAt[user].map { max(.zero, $0 - now - Self.burst) } ?? .zero
     }
 
+    /// Charges the first of the users who is not in debt. Returns false if there is none.
+    mutating func charge(_ size: Int, toOneOf users: [String], at now: MonotonicTime) -> Bool {
+        guard let payer = users.first(where: { debt(of: $0, at: now) == .zero }) else { return false }
+        charge(size, to: payer, at: now)
+        return true
+    }
+
     /// Charges a user for a record of `size` bytes.
     package mutating func charge(_ size: Int, to user: String, at now: MonotonicTime) {
         guard size > Self.freeBytes else { return }
