@@ -15,7 +15,7 @@ def request(method, **attributes):
 
 def test_the_saves_of_consumers_do_not_starve_the_sockets(monkeypatch):
     monkeypatch.setenv("ROOST_LOOPS", "2")
-    groups = [request("consume", topicName=f"{number}" + "\u0344" * 120, group="g") for number in range(14)]
+    groups = [request("consume", topicName=f"{number}" + "\u0308\u0301" * 60, group="g") for number in range(14)]
     with Cluster(1) as (node,), ExitStack() as stack:
         wires = [stack.enter_context(closing(Wire(node))) for _ in range(200)]
         wires[0].write_all([request("create-topic", topicName="t")])

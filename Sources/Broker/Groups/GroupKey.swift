@@ -9,7 +9,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     package let name: String
     /// `name` in Unicode Normalization Form C. Swift would normalize `name` for each hash and comparison, which is slow
     /// for a name full of combining marks. So keys compare the bytes of this text.
-    private let composedName: String
+    let composedName: String
     private let nameHash: UInt32
     package let acknowledges: Bool
 

@@ -24,6 +24,10 @@ final class SharingHandler {
             try ConsumerLimits.checkSize(name.utf8.count, of: "\"group\"", in: 1...context.settings.textBytes)
             try Self.checkSize(ofAnnouncement: member.encoded)
         } catch { return error }
+        // Other nodes decode the filter with each message of the group, and would have to normalize it each time.
+        guard id.filter.text.isComposed else {
+            return .invalidMessage("with \"group\", the topic name must be in Unicode Normalization Form C (NFC)")
+        }
         if let state = id.filter.exact.flatMap({ context.topics[$0] }), !state.isShareable {
             return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" works only with ordinary streams")
         }
