@@ -175,8 +175,12 @@ final class LoopReads {
         loop.services.report { [port = loop.port] result in port.run { $0.reads.reported(result, on: $0) } }
     }
 
+    /// Answers the waiting requests in portions, because each connection can have hundreds.
     private func reported(_ result: Result<StatusReport, Refusal>, on loop: FrontLoop) {
-        for id in sharedReport.reportArrived() { loop.callShard { $0.reported(id, result, at: $1, into: &$2) } }
+        while let id = sharedReport.popRequest() {
+            let isTurnOver = loop.callShardWithinTurn { $0.reported(id, result, at: $1, into: &$2) }
+            if isTurnOver { return loop.pause.then { self.reported(result, on: loop) } }
+        }
         startReportIfDue(on: loop)
     }
 }

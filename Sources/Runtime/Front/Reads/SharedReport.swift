@@ -5,22 +5,26 @@ import Broker
 /// A request that arrives while a report is being collected waits for the next report. The answer is therefore never
 /// older than the request.
 struct SharedReport {
-    private var current: [ReadID] = []
+    private var current: ArraySlice<ReadID> = []
     private var next: [ReadID] = []
+    /// Whether a report is being collected or sent to its requesters.
+    private var isActive = false
 
     mutating func add(_ id: ReadID) { next.append(id) }
 
-    /// Returns true if the caller must now collect a report: requests are waiting, and no report is in flight.
+    /// Returns true if the caller must now collect a report: requests are waiting, and all earlier ones are answered.
     mutating func startIfDue() -> Bool {
-        guard current.isEmpty, !next.isEmpty else { return false }
-        current = next
+        guard !isActive, !next.isEmpty else { return false }
+        isActive = true
+        current = next[...]
         next = []
         return true
     }
 
-    /// Marks the current status report as complete, and returns the requests that were waiting for it.
-    mutating func reportArrived() -> [ReadID] {
-        defer { current = [] }
-        return current
+    /// Removes and returns the oldest request for the current report. Call this until it returns nil.
+    mutating func popRequest() -> ReadID? {
+        if let id = current.popFirst() { return id }
+        (current, isActive) = ([], false)
+        return nil
     }
 }
