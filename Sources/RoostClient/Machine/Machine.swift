@@ -212,7 +212,9 @@ package struct Machine {
     private mutating func request(
         _ call: CallID, _ method: String, _ attributes: JSONValue, _ options: RequestOptions, isAckOrReply: Bool = false
     ) {
-        if let stopError { return context.addEffect(.completeCall(call, .failure(stopError))) }
+        if let error = stopError ?? attributes["topicName"]?.string.flatMap(RoostError.init(commaIn:)) {
+            return context.addEffect(.completeCall(call, .failure(error)))
+        }
         guard context.outbox.count < settings.outboxLimit else {
             let error = RoostError(.outboxFull, "\(settings.outboxLimit) calls are already waiting.")
             return context.addEffect(.completeCall(call, .failure(error)))

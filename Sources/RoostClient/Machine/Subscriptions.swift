@@ -50,7 +50,7 @@ struct Subscriptions {
     /// Adds a subscriber. Returns an error if that is not possible.
     mutating func add(_ id: SubscriberID, _ subscriber: Subscriber, _ context: inout MachineContext) -> RoostError? {
         let topic = subscriber.topic
-        if topic.contains(",") { return RoostError(.invalidMessage, "Topics cannot contain commas.") }
+        if let error = RoostError(commaIn: topic) { return error }
         let subscription = subscriptions[topic]
         let isSubscribed = subscription != nil || paused.contains { subscribers[$0]?.topic == topic }
         if subscription?.group != nil || (subscriber.options.group != nil && isSubscribed) {

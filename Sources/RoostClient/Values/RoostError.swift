@@ -64,3 +64,13 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
 
     public var description: String { "\(code): \(message)" }
 }
+
+extension RoostError {
+    /// Refuses a name with a comma; nil for other names. The node would read it as a list, so `"user/\(name)"` could
+    /// reach any topic.
+    init?(commaIn topic: String) {
+        // Search the bytes, because a comma and a combining mark form a single `Character`.
+        guard topic.utf8.contains(UInt8(ascii: ",")) else { return nil }
+        self.init(.invalidMessage, "Topics cannot contain commas.")
+    }
+}

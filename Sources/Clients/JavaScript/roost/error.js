@@ -18,3 +18,6 @@ export const invalid = (message) => new RoostError("INVALID_MESSAGE", message);
 
 /** The error for a call that was interrupted by a disconnect. */
 export const disconnectedBefore = (what) => new RoostError("DISCONNECTED", `Disconnected before the ${what}.`);
+
+/** Refuses a name with a comma. The node would read it as a list, so `user/${name}` could reach any topic. */
+export const commaError = (topic) => (topic?.includes?.(",") ? invalid("Topics cannot contain commas.") : null);

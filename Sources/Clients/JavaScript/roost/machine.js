@@ -1,5 +1,5 @@
 import { endpointUrl, memberUrls } from "./addresses.js";
-import { RoostError, disconnectedBefore, subscriptionEnded } from "./error.js";
+import { RoostError, commaError, disconnectedBefore, subscriptionEnded } from "./error.js";
 import {
   BASE_RECONNECT_DELAY_MS, MAX_RECONNECT_DELAY_MS, CONNECT_TIMEOUT_MS, DISCOVERED_CONNECT_TIMEOUT_MS, PING_INTERVAL_MS,
   BACKOFF_RESET_AFTER_MS, MIN_RENEWAL_INTERVAL_MS, DISCOVERY_INTERVAL_MS, TIMEOUT_CHECK_INTERVAL_MS,
@@ -104,7 +104,8 @@ export function createMachine(options) {
     request(call, method, attributes, { timeout: callTimeout = timeout, ...options } = {}) {
       const done = (error, value) => completeCall(call, error, value);
       const isFull = outbox.size >= outboxLimit;
-      const error = stopError ?? (isFull && new RoostError("OUTBOX_FULL", `${outboxLimit} calls are already waiting.`));
+      const error = stopError ?? commaError(attributes?.topicName)
+        ?? (isFull && new RoostError("OUTBOX_FULL", `${outboxLimit} calls are already waiting.`));
       if (error) done(error);
       else outbox.add({ method, attributes, deadline: now + callTimeout, done, ...options });
     },
@@ -112,7 +113,7 @@ export function createMachine(options) {
     subscribe(call, subscriber) {
       Object.assign(subscriber, { call, deadline: now + (subscriber.options.timeout ?? timeout) });
       pendingSubscribes.add(subscriber);
-      const error = stopError ?? subscriptions.add(subscriber);
+      const error = stopError ?? commaError(subscriber.topic) ?? subscriptions.add(subscriber);
       if (error) context.reportEnd(subscriber, error);
     },
 

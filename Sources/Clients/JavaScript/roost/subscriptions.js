@@ -1,4 +1,4 @@
-import { RoostError, invalid } from "./error.js";
+import { RoostError } from "./error.js";
 import { MAX_RESUME_ATTEMPTS } from "./limits.js";
 import { hasNoAttemptsLeft } from "./outbox.js";
 import { createPresenceTracker } from "./presence.js";
@@ -57,7 +57,6 @@ export function createSubscriptions({
   const add = (subscriber) => {
     const { topic } = subscriber;
     const { group } = subscriber.options;
-    if (topic.includes(",")) return invalid("Topics cannot contain commas.");
     const subscription = subscriptions.get(topic) ?? createServerSubscription(topic, group);
     if (subscription.subscribers.size && (group || subscription.group)) {
       return new RoostError("ALREADY_SUBSCRIBED", "A queue group needs its own client.");

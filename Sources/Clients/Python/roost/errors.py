@@ -15,3 +15,10 @@ class RoostError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"
+
+
+def comma_error(topic: object) -> RoostError | None:
+    """Refuses a name with a comma. The node would read it as a list, so `f"user/{name}"` could reach any topic."""
+    if isinstance(topic, str) and "," in topic:
+        return RoostError("INVALID_MESSAGE", "Topics cannot contain commas.")
+    return None

@@ -10,7 +10,7 @@ from typing import Any, Callable
 
 from . import effects
 from .addresses import endpoint_url, member_urls
-from .errors import RoostError
+from .errors import RoostError, comma_error
 from .outbox import MAX_ATTEMPTS, Done, Outbox, Request
 from .subscriber import Subscriber
 from .subscriptions import Subscriptions
@@ -170,6 +170,8 @@ class Machine:
 
         if self._stop_error:
             return done(_copy(self._stop_error), None)
+        if refusal := comma_error(attributes.get("topicName")):
+            return done(refusal, None)
         if len(self.outbox) >= self._outbox_limit:
             return done(RoostError("OUTBOX_FULL", f"{self._outbox_limit} calls are already waiting."), None)
         deadline = self.now + (self._timeout if timeout is None else timeout)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, Callable
 
-from .errors import RoostError
+from .errors import RoostError, comma_error
 from .outbox import MAX_ATTEMPTS
 from .presence import PresenceTracker
 from .subscriber import Copies, Offsets, Subscriber, is_equal, is_wildcard, offset_in, topic_matches
@@ -85,8 +85,8 @@ class Subscriptions:
     def add(self, subscriber: Subscriber) -> RoostError | None:
         """Adds a subscriber. Returns an error if that is not possible."""
         topic, group = subscriber.topic, subscriber.options.group
-        if "," in topic:
-            return RoostError("INVALID_MESSAGE", "Topics cannot contain commas.")
+        if error := comma_error(topic):
+            return error
         subscription = self._subscriptions.get(topic)
         is_subscribed = subscription or any(each.topic == topic for each in self._paused)
         if (subscription and subscription.group) or (group and is_subscribed):
