@@ -143,6 +143,20 @@ def test_a_message_for_a_private_topic_does_not_go_to_its_escaped_twin(guarded, 
     assert eve.history(twin) == [] if has_twin else guarded.call("GET", path(twin))[0] == 404
 
 
+def test_another_spelling_of_a_private_name_creates_no_public_topic(guarded, connect_client, topic):
+    ann = token("ann", ["user"])
+    connect_client(guarded, ann).create(f"{topic}/priv\u00e9", permission=OWNER_ONLY)
+    assert Client(guarded, password=ann).publish(f"{topic}/prive\u0301", b'"secret"') == 0x83
+    assert guarded.call("GET", path(f"{topic}/prive%CC%81"))[0] == 404
+
+
+def test_the_update_of_a_private_row_does_not_go_to_the_twin_of_its_table(guarded, connect_client, topic):
+    ann = token("ann", ["user"])
+    connect_client(guarded, ann).create(f"{topic}/a%23", kind="table")
+    assert Client(guarded, password=ann).publish(f"{topic}/a%23", b'{"id": 1, "text": "secret"}') == 0x83
+    assert guarded.call("GET", path(f"{topic}/a%2523"))[0] == 404
+
+
 def test_an_older_twin_does_not_get_the_messages_for_another_users_inbox(guarded, connect_client, topic):
     eve, twin = connect_client(guarded, token("eve", ["user"])), f"{topic}/a%2523"
     eve.create(twin)

@@ -149,12 +149,12 @@ def test_an_mqtt_message_for_a_restricted_channel_does_not_go_to_an_open_topic(s
     assert service.publish("team:c%23ann", b'"secret"') == 0x83
 
 
-@pytest.mark.parametrize("name", ["jos%C3%A9", "ann%2Bwork", "Doe%2CJohn"])
+@pytest.mark.parametrize("name", ["jos%C3%A9", "ann%2Bwork", "Doe%2CJohn", "prive\u0301"])
 def test_a_publication_for_a_private_topic_does_not_go_to_its_escaped_twin(tmp_path, name):
-    twin = name.replace("%", "%25")
+    twin = name.replace("%", "%25").replace("\u0301", "%CC%81")
     with start(tmp_path) as (node,), live(node, token("ann", ["user"])) as ann, live(node, EVE) as eve:
         eve.create(twin)
-        ann.create(name, permission=127 << 7)
+        ann.create(name.replace("e\u0301", "\u00e9"), permission=127 << 7)
         with pytest.raises(cent.CentApiResponseError):
             publish(node, name, "secret")
         assert eve.history(twin) == []

@@ -79,15 +79,16 @@ package final class PublishValidator {
             takesPrecedence(twin, over: publish.topic)
         else { return nil }
         return .invalidMessage(
-            "in this protocol, the name means the topic \"\(publish.topic)\", not the private topic \"\(twin)\": "
-                + "use another protocol, or a name without %")
+            "in this protocol, the name means the topic \"\(publish.topic)\", not the private topic or table "
+                + "\"\(twin)\": use another protocol, or a name in Unicode NFC without %")
     }
 
-    /// Only a private twin counts, because an open one has no secrets. The owner and age of the topic `name` do not
-    /// matter: an attacker can create it first, even in the publisher's name.
+    /// Only a twin that can have secrets counts: a private topic, or a table, whose rows can be private. The owner and
+    /// age of the topic `name` do not matter: an attacker can create it first, even in the publisher's name.
     private func takesPrecedence(_ twin: TopicName, over name: TopicName) -> Bool {
-        context.access.protects(twin, butNot: name)
-            || context.topics[twin]?.definition.settings.permission.isPrivate == true
+        if context.access.protects(twin, butNot: name) { return true }
+        guard let definition = context.topics[twin]?.definition else { return false }
+        return definition.settings.permission.isPrivate || definition.kind == .table
     }
 
     /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.

@@ -32,9 +32,7 @@ extension Command.Publish {
         contentType = ContentType(detecting: payload)
         createsTopic = settings.topicDefaults
         acceptsMemoryTopic = true
-        if !name.text.hasSameBytes(as: packet.topic), let literal = try? TopicName(packet.topic), literal.isComposed {
-            twin = literal
-        }
+        if !name.text.hasSameBytes(as: packet.topic), let literal = try? TopicName(packet.topic) { twin = literal }
         headers = [MessageHeader(name: MQTTHeader.qos, value: [packet.qos.rawValue])]
         if packet.isRetained { headers.append(RetainedMessage.marker) }
         if name.isShortened { headers.append(MessageHeader(name: MQTTHeader.name, value: Array(packet.topic.utf8))) }
