@@ -181,6 +181,29 @@ def test_a_token_that_may_not_read_a_topic_cannot_open_it_to_others(guarded, con
     reader.ask("set-topic-permission", topicName=topic, permission=public)
 
 
+def test_a_role_that_may_not_read_cannot_open_the_topics_of_its_user(tmp_path, connect_client):
+    roles = 'roles: {janitor: {manage: ["#"]}}\n'
+    with Cluster(1, *auth_flags(tmp_path, roles), token=token("root", ["admin"])) as (node,):
+        ann, device = (connect_client(node, token("ann", [role])) for role in ("user", "janitor"))
+        ann.create("diary", permission=127 << 7)
+        with pytest.raises(Refused, match="needs the right to read"):
+            device.ask("set-topic-permission", topicName="diary", permission=127 << 7 | 2)
+        device.ask("set-topic", topicName="diary", retention={"messages": 10})
+        # An owner whom only the mask keeps from reading can still change the mask.
+        for mask in (16 << 7, 127 << 7):
+            ann.ask("set-topic-permission", topicName="diary", permission=mask)
+
+
+def test_a_mask_can_let_everybody_send_requests_but_only_the_owner_answer(guarded, connect_client, topic):
+    service, eve = (connect_client(guarded, token(name, ["user"])) for name in ("service", "eve"))
+    service.create(topic, permission=16288)
+    with pytest.raises(Refused, match="PERMISSION_DENIED"):
+        eve.ask("subscribe", topicName=topic, respond=True)
+    service.ask("subscribe", topicName=topic, respond=True)
+    eve.send({"id": "question", "method": "request", "attributes": {"topicName": topic, "message": 1}})
+    assert service.other()["type"] == "request"
+
+
 def test_anonymous_clients_do_not_own_the_schedules_from_before_authentication_was_enabled(tmp_path):
     with Cluster(1) as cluster:
         node = cluster[0]

@@ -258,10 +258,10 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The reason why `principal`, who may manage a topic, may not set its permission mask; nil if it may.
     ///
     /// The right Delete allows both deleting rows and managing the topic. It must not let users give themselves Read.
-    /// And a token must not open a topic that its `topics` claim does not let it read.
+    /// And a token must not open a topic that its roles or its `topics` claim do not let it read.
     func maskChangeRefusal(of topic: TopicDefinition, for principal: Principal) -> Refusal? {
-        let isInCharge = isAdmin(principal) || topic.isOwned(by: principal)
-        if isInCharge, principal.isWithinClaim(.read, topic.name) { return nil }
+        let isReadingOwner = topic.isOwned(by: principal) && isGranted(.read, topic.name, topic, principal)
+        if isReadingOwner || isAdmin(principal), principal.isWithinClaim(.read, topic.name) { return nil }
         guard refusal(of: .read, on: topic.name, topic, for: principal) != nil else { return nil }
         if principal.isAnonymous { return .authenticationRequired }
         return .permissionDenied(action: "set the mask (this needs the right to read)", topic: topic.name.text)
