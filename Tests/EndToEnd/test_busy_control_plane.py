@@ -8,6 +8,7 @@ import re
 from bystanders import memory
 from cluster import LIMIT, Cluster, eventually, living
 from live import Refused, live
+from loop_probes import PONG
 from mqtt import Client
 from node_threads import control_thread, frozen
 from wire import Wire
@@ -189,3 +190,23 @@ def test_responders_that_wait_for_the_control_plane_share_replication_frames():
             client.ask_for(len(topics), "subscribe", topicName=topics, respond=True)
         eventually("the peer knows them", lambda: peer.metric("roost_presences") >= len(topics))
         assert node.metric("roost_lane_frames_sent_total") - before < len(topics) / 2
+
+
+def test_a_flood_of_status_requests_is_limited_but_leaves_room_for_other_connections(monkeypatch):
+    def refusals_before_pong(wire, count):
+        for _ in range(count):
+            wire.say("cluster", id="status")
+        wire.say("ping")
+        frames = []
+        while PONG not in frames:
+            frames += wire.receive()
+        return sum("RATE_LIMIT_EXCEEDED" in frame for frame in frames)
+
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    with Cluster(1) as (node,), contextlib.ExitStack() as stack:
+        first, second, bystander = (stack.enter_context(contextlib.closing(Wire(node))) for _ in range(3))
+        with frozen(control_thread(node)):
+            assert refusals_before_pong(first, 8_300) == 0
+            assert refusals_before_pong(second, 8_300) > 0
+            assert refusals_before_pong(bystander, 1) == 0
+        assert bystander.answer("status")["members"]

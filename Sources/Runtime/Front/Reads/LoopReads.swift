@@ -166,7 +166,10 @@ final class LoopReads {
 
     /// Gets the node's status. Several requests can share one report (``SharedReport``).
     func requestReport(_ id: ReadID, on loop: FrontLoop) {
-        sharedReport.add(id)
+        let connection = loop.shard.connection(awaiting: id).map { loop.shard.root(of: $0) }
+        guard sharedReport.add(id, from: connection) else {
+            return loop.callShard { $0.reported(id, .failure(.rateLimited), at: $1, into: &$2) }
+        }
         startReportIfDue(on: loop)
     }
 
@@ -175,7 +178,7 @@ final class LoopReads {
         loop.services.report { [port = loop.port] result in port.run { $0.reads.reported(result, on: $0) } }
     }
 
-    /// Answers the waiting requests in portions, because each connection can have hundreds.
+    /// Answers the waiting requests in portions, because each connection can have thousands.
     private func reported(_ result: Result<StatusReport, Refusal>, on loop: FrontLoop) {
         while let id = sharedReport.popRequest() {
             let isTurnOver = loop.callShardWithinTurn { $0.reported(id, result, at: $1, into: &$2) }
