@@ -1,22 +1,22 @@
 """While one event loop is blocked, the other loops must not fill the memory with work for it."""
 
 import json
-import os
 import select
+import time
 from contextlib import ExitStack, closing
-from pathlib import Path
 
+from bystanders import cpu_seconds, memory
 from cluster import Cluster, eventually
 from live import LIMIT, live
 from node_threads import frozen, loop_threads
 from wire import Wire
 
 
-def usage(node):
-    """Returns the node's CPU time in seconds, and its resident memory in bytes."""
-    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
-    seconds = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-    return seconds, int(fields[21]) * os.sysconf("SC_PAGE_SIZE")
+def let_work(node, seconds):
+    """Returns when the node has used this much CPU time, or has been idle for a second."""
+    used = 0
+    while used < seconds and (recent := cpu_seconds(node, lambda: time.sleep(1))) > 0.02:
+        used += recent
 
 
 def test_the_redeliveries_of_consumer_groups_do_not_pile_up(monkeypatch):
@@ -26,10 +26,12 @@ def test_the_redeliveries_of_consumer_groups_do_not_pile_up(monkeypatch):
         node = cluster[0]
         for topic in topics:
             client.create(topic)
+        all_members = []
         for number, topic in enumerate(topics):
             # The loops take turns to get new connections, so each group has a member on each loop. A group runs on the
             # loop of its first member. The members never acknowledge a message.
             members = [stack.enter_context(closing(Wire(node))) for _ in range(2)]
+            all_members += members
             for place, wire in enumerate(members if number % 2 else reversed(members)):
                 wire.say("open-consumer", id=1, consumer=f"{topic}-{place}", window=1_000, ackTimeout=100)
                 wire.answer(1)
@@ -37,20 +39,20 @@ def test_the_redeliveries_of_consumer_groups_do_not_pile_up(monkeypatch):
                     wire.say("consume", id=1, topicName=topic, group=f"g{group}")
                     wire.answer(1)
         publishers = [stack.enter_context(closing(Wire(node))) for _ in range(2)]
+        before = memory(node)
         # The newest loops serve the clients. One of the two publishers is on the loop that keeps running.
         with frozen(loop_threads(node)[-1]):
             for wire in publishers:
                 for topic in topics:
                     publish = {"method": "publish", "attributes": {"topicName": topic, "message": 1}}
                     wire.say("batch", messages=[publish] * 200)
-
-            def memory_after(seconds):
-                end = usage(node)[0] + seconds
-                eventually("the groups repeat their deliveries", lambda: usage(node)[0] >= end)
-                return usage(node)[1]
-
-            before = memory_after(2)  # enough time to reach the limit
-            assert memory_after(2) - before < 48 << 20
+            deliveries = select.poll()
+            for wire in all_members:
+                deliveries.register(wire.socket, select.POLLIN)
+            assert deliveries.poll(LIMIT * 1_000), "the groups deliver nothing"
+            # Without a limit, the node never becomes idle, and grows by about 75 MiB for each second of work.
+            let_work(node, 4)
+            assert memory(node) - before < 128 << 20
         client.create("after")
 
 
