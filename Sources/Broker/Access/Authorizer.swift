@@ -2,10 +2,10 @@ import Model
 
 /// Decides what a session may do with a topic, and which messages it may see.
 ///
-/// ``AccessPolicy`` holds the rules. This class applies them to the current sessions and topics, and has no state of
-/// its own.
+/// ``AccessPolicy`` holds the rules. This class applies them to the current sessions and topics.
 package final class Authorizer {
     private let context: ShardContext
+    private var audiences = AudienceCache()
 
     package init(context: ShardContext) { self.context = context }
 
@@ -286,8 +286,12 @@ package final class Authorizer {
 
     /// Determines who may read a report about a schedule. Parses the report, and looks up the topics that it mentions.
     private func readers(ofReport message: Message, publishedAt time: HybridTime) -> ScheduleReport.Readers {
-        guard let audience = ScheduleReport.audience(of: message.payload) else {
+        guard let audience = audiences.audience(of: message) else {
             return ScheduleReport.Readers(audience: nil, streams: nil)
+        }
+        // Only its owner sees the report of a query, and only an anonymous owner needs the rights to its topics.
+        if ScheduleReport.isOfQuery(message), audience.owner?.isEmpty != true {
+            return ScheduleReport.Readers(audience: audience, streams: nil)
         }
         let current = audience.topics.compactMap { context.topics[$0] }
         let definitions = current.map { context.topics.readDefinition(of: $0) }

@@ -8,11 +8,14 @@ import Model
 /// creator still has these rights. Other users can see the report of a publish if its topic is a stream that they may
 /// read.
 package enum ScheduleReport {
+    /// The owner and the topics of a schedule.
+    typealias Audience = (owner: String?, topics: [TopicName])
+
     /// The data needed to check who may read a report. It is the same for every subscriber.
     struct Readers {
         /// The schedule's owner and topics, from ``ScheduleReport/audience(of:)``. If nil, only admins may read the
         /// report.
-        let audience: (owner: String?, topics: [TopicName])?
+        let audience: Audience?
         /// The definitions of the schedule's topics. A user who may read all of these topics may also read the
         /// schedule's report. If nil, only admins and the schedule's owner may read the report.
         let streams: [TopicDefinition]?
@@ -96,7 +99,7 @@ package enum ScheduleReport {
     /// Reads a schedule's owner and topics from a report about that schedule. The caller uses them to decide who can
     /// see the report. Returns nil if the report names no topics. Reports from earlier versions of Roost never name
     /// any.
-    static func audience(of payload: [UInt8]) -> (owner: String?, topics: [TopicName])? {
+    static func audience(of payload: [UInt8]) -> Audience? {
         guard let fields = try? JSONView(parsing: payload).fields([topicsKey, ownerKey]),
             let names = fields[0]?.elements(), !names.isEmpty
         else { return nil }

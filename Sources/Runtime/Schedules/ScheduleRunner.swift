@@ -290,7 +290,8 @@ final class ScheduleRunner: Sendable {
         }
         writer.key(ScheduleReport.topicsKey)
         writer.beginArray()
-        for name in outcome.topics { writer.string(name) }
+        // Readers of the report parse these names, and would have to normalize any other spelling each time.
+        for name in outcome.topics { writer.string(name.utf8.count <= TopicName.maximumLength ? name.composed : name) }
         writer.endArray()
         if let refusal = outcome.refusal {
             writer.key("error")
