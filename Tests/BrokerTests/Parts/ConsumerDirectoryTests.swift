@@ -205,6 +205,15 @@ struct ConsumerDirectoryTests {
         #expect(cluster.delayed.count == burst + 1)
     }
 
+    @Test("limits the claims that replace each other, even without a record")
+    func replacedClaims() {
+        let cluster = Directories(nodes: 2)
+        cluster.delaysMessages = true
+        for id: ConsumerID in 1...5_000 { cluster.open(id) }
+        let burst: Int = cluster.delayed.count
+        #expect((4_000..<4_200).contains(burst))
+    }
+
     @Test("starts a group for a user in debt if the group has another user")
     func sharedDebt() {
         let cluster = Directories(nodes: 2)

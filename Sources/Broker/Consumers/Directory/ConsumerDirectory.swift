@@ -231,8 +231,11 @@ package struct ConsumerDirectory {
     ///
     /// Any connected user of a group can pay, so that one user's debt cannot keep the group from starting.
     private mutating func chargeClaim(_ key: ConsumerKey, to account: String, at now: MonotonicTime) -> Bool {
-        // Unlike `size`, this grows with the levels of the filters, which take time to decode.
-        guard let size = table[key]?.memorySize, size > WriteBudget.freeBytes else { return true }
+        // Unlike the encoded size, this grows with the levels of the filters, which take time to decode.
+        var size: Int = table[key]?.memorySize ?? 0
+        // A client that keeps replacing its claim never waits for the peers, so even a small record must count.
+        if claims[key] != nil { size += 2 * WriteBudget.freeBytes }
+        guard size > WriteBudget.freeBytes else { return true }
         guard key.isGroup else { return claimBudgets.consumers.charge(size, toOneOf: [account], at: now) }
         return claimBudgets.groups.charge(size, toOneOf: [account] + (usersOfGroups[key] ?? []), at: now)
     }
