@@ -258,7 +258,9 @@ final class ConsumerLifecycle {
         context.deliverPending(&turn)
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in wanted {
-            if let refusal = refusal(of: subscription, for: consumer, sessionIndex) {
+            if let refusal = refusal(of: subscription, for: consumer, sessionIndex)
+                ?? chargeJoins([subscription.id], of: consumer, at: turn.now.monotonic)
+            {
                 monitoring.noteRefusal(of: subscription.id.filter, refusal, context.sessions[sessionIndex], &turn)
                 results.append((subscription.id, .failure(refusal)))
             } else {
@@ -299,6 +301,9 @@ final class ConsumerLifecycle {
         guard sharing.hasMemory(toAnnounce: ids, of: consumer) else {
             return close(consumer, because: .shortOfMemory, &turn)
         }
+        if let refusal = chargeJoins(ids, of: consumer, at: turn.now.monotonic) {
+            return close(consumer, because: refusal, &turn)
+        }
         let isLarge = opened.subscriptions.count * Session.subscriptionBytes > ConsumerLimits.smallBytes
         for subscription in opened.subscriptions {
             if !context.hasMemory(Session.subscriptionBytes), isLarge {
@@ -334,6 +339,15 @@ final class ConsumerLifecycle {
         let limit = context.settings.connections.subscriptions - context.sessions[sessionIndex].subscriptions.count
         return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
+    }
+
+    /// Counts the subscriptions that join a group towards their user's rate. The refusal reports a brief overload, so
+    /// a failed resume keeps its state, and MQTT clients try again.
+    private func chargeJoins(_ ids: [ConsumerSubscription.ID], of consumer: Consumer, at now: MonotonicTime) -> Refusal?
+    {
+        guard let sessionIndex = context.session(of: consumer) else { return nil }
+        let count = ids.count(where: { $0.group != nil })
+        return context.admitJoins(count, of: sessionIndex, at: now) ? nil : .loopIsBehind
     }
 
     private func overloadRefusal(of id: ConsumerSubscription.ID, _ principal: Principal) -> Refusal? {

@@ -50,6 +50,9 @@ package final class ShardContext {
     /// Swift's runtime exclusivity checks are off, as for ``counters``.
     @exclusivity(unchecked) var delayedPublishers = DelayedPublishers()
 
+    /// See ``admitJoins(_:of:at:)``.
+    private var joinRates: UserRates
+
     private unowned var recordDeliverer: (any RecordDeliverer)?
     private unowned var announcementCounter: (any AnnouncementCounter)?
 
@@ -70,6 +73,9 @@ package final class ShardContext {
         self.access = access
         self.ledger = ledger
         self.location = location
+        joinRates = UserRates(
+            perSecond: max(1, Self.joinsPerSecond / location.loops),
+            burst: max(Self.joinBurst, settings.presence.perLoop))
         sessions = Sessions(settings: settings)
         self.topics = Topics(deliveredThrough: deliveredThrough)
         subscriptions = Subscriptions(interestLimit: settings.interestLimit, loops: location.loops)
@@ -221,4 +227,23 @@ package final class ShardContext {
     func canAffordReply(ofBytes byteCount: Int) -> Bool { byteCount <= Self.smallReplyBytes || hasMemory(byteCount) }
 
     func updatePeers(_ living: LivingPeers, at now: Now) -> Peers.Change { peers.update(living, at: now) }
+}
+
+extension ShardContext {
+    /// The rate for one user on one node. The loops divide it, because each must apply the changes of all of them.
+    private static let joinsPerSecond = 1_000
+    /// Enough for all workers of a full loop to reconnect at once.
+    private static let joinBurst = 25_000
+
+    /// Counts new or changed responders and group members. Returns false if their user has exceeded the rate for them.
+    ///
+    /// Every event loop of every node must apply each such change at once. Leaving needs no limit, because it follows a
+    /// join.
+    func admitJoins(_ count: Int, of sessionIndex: SessionIndex, at now: MonotonicTime) -> Bool {
+        guard count > 0 else { return true }
+        let user = sessions[sessionIndex].principal.user
+        guard joinRates.debt(of: user, at: now) == .zero else { return false }
+        joinRates.charge(count, to: user, at: now)
+        return true
+    }
 }

@@ -114,6 +114,7 @@ final class SubscriptionHandler {
             }
             if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.hasWildcard || command.filters.count > 1 { try since?.checkForSeveralTopics() }
+            if consumes, !context.admitJoins(1, of: sessionIndex, at: turn.now.monotonic) { throw Refusal.rateLimited }
         } catch {
             monitoring.noteRefusal(of: filter, error, context.sessions[sessionIndex], &turn)
             subscriptionLifecycle.dropUnusedGrant(for: filter, sessionIndex)

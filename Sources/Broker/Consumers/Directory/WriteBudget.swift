@@ -11,24 +11,13 @@ package struct WriteBudget {
     /// The first 4 KiB of each record do not count towards the rate limit. An ordinary consumer's record fits into this
     /// size, so it never makes a user exceed the limit.
     static let freeBytes = 4_096
-    private static let bytesPerSecond = 4 << 20
-    /// How long an empty token bucket takes to refill completely.
-    private static let burst: Duration = .seconds(4)
-    /// Token buckets that have refilled completely are removed from time to time. This cleanup runs only if there are
-    /// at least this many buckets.
-    private static let cleanupMinimum = 64
 
-    /// When each user's token bucket will be full again. The bucket holds the number of bytes that the user may still
-    /// write without delay.
-    private var fullAt: [String: MonotonicTime] = [:]
-    private var cleanupCount = cleanupMinimum
+    private var rates = UserRates(perSecond: 4 << 20, burst: 16 << 20)
 
     package init() {}
 
     /// How long a user must wait to be within the rate limit again; zero if the user is within the limit now.
-    package func debt(of user: String, at now: MonotonicTime) -> Duration {
-        fullAt[user].map { max(.zero, $0 - now - Self.burst) } ?? .zero
-    }
+    package func debt(of user: String, at now: MonotonicTime) -> Duration { rates.debt(of: user, at: now) }
 
     /// Charges the first of the users who is not in debt. Returns false if there is none.
     mutating func charge(_ size: Int, toOneOf users: [String], at now: MonotonicTime) -> Bool {
@@ -39,11 +28,6 @@ package struct WriteBudget {
 
     /// Charges a user for a record of `size` bytes.
     package mutating func charge(_ size: Int, to user: String, at now: MonotonicTime) {
-        guard size > Self.freeBytes else { return }
-        if fullAt.count >= cleanupCount {
-            fullAt = fullAt.filter { $0.value > now }
-            cleanupCount = max(Self.cleanupMinimum, 2 * fullAt.count)
-        }
-        fullAt[user] = max(now, fullAt[user] ?? now) + .seconds(size - Self.freeBytes) / Self.bytesPerSecond
+        if size > Self.freeBytes { rates.charge(size - Self.freeBytes, to: user, at: now) }
     }
 }

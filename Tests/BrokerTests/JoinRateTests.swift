@@ -1,0 +1,38 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A user who keeps joining groups")
+struct JoinRateTests {
+    @Test("is slowed down on all connections, also as a responder or consumer, unlike other users")
+    func churn() {
+        let bench = Bench.withConsumers()
+        bench.create("work")
+        let ann = Principal(user: "ann", roles: ["user"])
+        let (first, second, other) = (bench.open(0, ann), bench.open(1, ann), bench.open(2))
+        func isAnnounced(_ command: Command, from connection: ConnectionID) -> Bool {
+            bench.send(command, from: connection)
+            bench.runUntilIdle()
+            _ = bench.lines(connection)
+            return !bench.announced(echoing: false).isEmpty
+        }
+        let consumer = bench.openConsumer(3, as: ann)
+        var count = 0
+        while count < 30_000 {
+            let group = Command.GroupOptions(name: count.isMultiple(of: 2) ? "a" : "b")
+            guard isAnnounced(.follow("work", group: group), from: first) else { break }
+            count += 1
+        }
+        #expect((25_000..<25_100).contains(count), "the burst, and a few more while the clock advances")
+        let respond = Command.follow("work", responds: true)
+        let atOnce: [Bool] = [isAnnounced(respond, from: second), isAnnounced(respond, from: other)]
+        #expect(atOnce == [false, true])
+        let sharing = ConsumerSubscription(.init(filter("work"), group: "g"), guarantee: .atLeastOnce)
+        let consume = Command.consumer(.subscribe([sharing]))
+        #expect(!isAnnounced(consume, from: consumer))
+        bench.replicateAll()
+        bench.wait(.milliseconds(10))
+        let later: [Bool] = [isAnnounced(respond, from: second), isAnnounced(consume, from: consumer)]
+        #expect(later == [true, true])
+    }
+}
