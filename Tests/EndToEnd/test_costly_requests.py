@@ -477,7 +477,8 @@ def test_another_spelling_of_a_topic_is_normalized_only_once(one_loop, wire):
 
 def test_the_name_of_a_group_is_normalized_once_for_all_its_topics(one_loop, wire):
     ask_all(wire, "create-topic", [{"topicName": "t"}])
-    check_that_marks_cost_little(lambda name: cost_of_subscribing(one_loop, wire, ["t"] * 5_000, group=name))
+    marks = "\u0301" * 47 + "\u0316" * 40 + "\u0334" * 38
+    check_that_marks_cost_little(lambda name: cost_of_subscribing(one_loop, wire, ["t"] * 5_000, group=name), marks)
 
 
 @pytest.mark.parametrize("attribute", ["key", "event", "messageId"])

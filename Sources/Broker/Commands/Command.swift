@@ -98,19 +98,17 @@ package enum Command: Sendable {
 
     /// The queue group that a subscriber wants to join. Each message goes to one member of the group.
     package struct GroupOptions: Equatable, Sendable {
+        /// The name in Unicode Normalization Form C. Another spelling would be normalized again for each topic and
+        /// message, on every node.
         package let name: String
-        /// `name` in Unicode Normalization Form C. One command can join this group in thousands of topics, and
-        /// normalizing the name for each would be slow.
-        let composedName: String
         /// Whether members acknowledge messages. Messages that are not acknowledged go to another member.
         package var acknowledges: Bool
         /// How long this member has to acknowledge a message; default 30 s.
         package var timeout: Duration
 
         package init(name: String, acknowledges: Bool = false, timeout: Duration = .seconds(30)) {
-            self.name = name
             // The broker refuses a longer name, and normalizing it could take half a second.
-            composedName = name.utf8.count <= ShardSettings().textBytes ? name.composed : name
+            self.name = name.utf8.count <= ShardSettings().textBytes ? name.composed : name
             self.acknowledges = acknowledges
             self.timeout = timeout
         }

@@ -7,14 +7,6 @@ extension ByteWriter {
 
     mutating func duration(_ value: Duration) { varint(UInt64(clamping: value.milliseconds)) }
 
-    /// Writes a name in Unicode Normalization Form C, unless that form is too long to be valid.
-    ///
-    /// A node decodes peer messages on its replication thread. A client's own spelling could take 100 µs each time.
-    mutating func composedName(_ name: TopicName) {
-        let composed: String = name.composed.text
-        string(composed.utf8.count <= TopicName.maximumLength ? composed : name.text)
-    }
-
     /// Writes a flag, and then the value if there is one.
     mutating func optional<Value>(_ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
         flag(value != nil)

@@ -6,10 +6,9 @@ import Model
 /// for acknowledgements, they are in different groups.
 package struct GroupKey: Hashable, Comparable, Sendable {
     package let topic: TopicName
+    /// The name in Unicode Normalization Form C. Keys compare its bytes, because Swift would normalize it for each
+    /// hash and comparison.
     package let name: String
-    /// `name` in Unicode Normalization Form C. Swift would normalize `name` for each hash and comparison, which is slow
-    /// for a name full of combining marks. So keys compare the bytes of this text.
-    let composedName: String
     private let nameHash: UInt32
     package let acknowledges: Bool
 
@@ -18,13 +17,11 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     }
 
     init(_ topic: TopicName, _ options: Command.GroupOptions) {
-        self.topic = topic
+        self.topic = topic.composedIfValid
         name = options.name
         acknowledges = options.acknowledges
-        var composed = options.composedName
-        var hasher = Hasher()
-        composed.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
-        composedName = composed
+        var (text, hasher) = (options.name, Hasher())
+        text.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
         nameHash = UInt32(truncatingIfNeeded: hasher.finalize())
     }
 
@@ -36,7 +33,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
         func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
         for byte in topic.composed.text.utf8 { combine(byte) }
         combine(acknowledges ? 1 : 0)
-        for byte in composedName.utf8 { combine(byte) }
+        for byte in name.utf8 { combine(byte) }
         return hash
     }
 
@@ -66,15 +63,13 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     }
 
     private func hasSameName(as other: GroupKey) -> Bool {
-        guard nameHash == other.nameHash else { return false }
-        var (own, others) = (composedName, other.composedName)
-        return own.withUTF8 { own in others.withUTF8 { own.elementsEqual($0) } }
+        nameHash == other.nameHash && name.hasSameBytes(as: other.name)
     }
 
     package static func < (left: GroupKey, right: GroupKey) -> Bool {
         guard left.topic == right.topic else { return left.topic < right.topic }
         if left.hasSameName(as: right) { return !left.acknowledges && right.acknowledges }
-        return left.composedName.bytesPrecede(right.composedName)
+        return left.name.bytesPrecede(right.name)
     }
 }
 

@@ -156,10 +156,8 @@ final class GroupMemberHandler {
         }
         if monitoring.isTracing { monitoring.trace(work, sessionIndex, topic, &turn) }
         context.counters[.delivered] += 1
-        // Another node sends the group's normalized name. The member expects its own spelling.
-        let group: GroupKey = memberships.group(of: connection, in: name) ?? work.key
         let notice = DeliveryNotice(
-            item: work.item, group: group.name, attempt: work.attempt, acknowledgementID: number)
+            item: work.item, group: work.key.name, attempt: work.attempt, acknowledgementID: number)
         turn.emit(.notify(connection, .work(notice)))
     }
 

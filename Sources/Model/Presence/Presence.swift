@@ -5,7 +5,7 @@ package struct PresenceKey: Hashable, Comparable, Sendable {
     package let connection: String
 
     package init(_ kind: PresenceScope.Kind, in topic: TopicName, connection: String) {
-        scope = PresenceScope(kind: kind, topic: topic)
+        scope = PresenceScope(kind: kind, topic: topic.composedIfValid)
         self.connection = connection
     }
 

@@ -32,6 +32,14 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// for comparisons.
     package var composed: TopicName { spelling.isComposed ? self : TopicName(checked: spelling.composed) }
 
+    /// ``composed``, or the name itself if that is too long. Use it for names that other nodes decode again and again:
+    /// a client's own spelling could take them 100 µs each time.
+    package var composedIfValid: TopicName {
+        if isComposed { return self }
+        let normal = composed
+        return normal.text.utf8.count <= Self.maximumLength ? normal : self
+    }
+
     /// Whether this is a system topic with only one level, such as `$groups`. The broker needs these topics for itself,
     /// so they can be created even when a memory limit is reached.
     package var isTopLevelSystem: Bool { isSystem && !text.utf8.contains(UInt8(ascii: "/")) }

@@ -16,6 +16,12 @@ struct GroupSpellingTests {
         #expect(keys.allSatisfy { key in !keys.contains { $0 < key } })
     }
 
+    @Test("are announced to other nodes in the same form")
+    func presence() {
+        let key = PresenceKey(.responder, in: topic(spellings[1]), connection: "s")
+        #expect(key.scope.topic.text.hasSameBytes(as: spellings[0]))
+    }
+
     @Test("are two groups of consumers, each with its own subscription")
     func consumerGroup() {
         let ids = spellings.map { ConsumerSubscription.ID(filter("work"), group: $0) }

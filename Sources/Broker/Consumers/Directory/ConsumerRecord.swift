@@ -247,7 +247,7 @@ extension ConsumerRecord {
 
 extension StoredWill {
     fileprivate func encode(into writer: inout ByteWriter) {
-        writer.composedName(draft.topic)
+        writer.string(draft.topic.composedIfValid.text)
         writer.string(draft.event)
         writer.optional(draft.key) { $0.string($1) }
         for text in [draft.publisher, draft.source, draft.messageID ?? ""] { writer.string(text) }
