@@ -35,4 +35,26 @@ struct JoinRateTests {
         let later: [Bool] = [isAnnounced(respond, from: second), isAnnounced(consume, from: consumer)]
         #expect(later == [true, true])
     }
+
+    @Test("slows down only the same address if it is anonymous")
+    func anonymous() {
+        let bench = Bench()
+        bench.create("work")
+        let clients: [ConnectionID] = (0..<3).map { ConnectionID(index: $0, generation: 1) }
+        let principal = Principal(user: "", roles: ["user"])
+        for (client, address): (ConnectionID, AddressKey) in zip(clients, [1, 1, 2]) {
+            let session = "s\(client.index)"
+            bench.run {
+                $0.open(client, session: session, principal: principal, from: address, at: bench.now, into: &$1)
+            }
+        }
+        func isRefused(_ client: ConnectionID) -> Bool {
+            bench.send(.follow("work", responds: true), from: client)
+            bench.runUntilIdle()
+            return bench.lines(client).contains { $0.contains("RATE_LIMIT_EXCEEDED") }
+        }
+        for _ in 0..<26_000 { _ = isRefused(clients[0]) }
+        let refusals: [Bool] = clients.map(isRefused)
+        #expect(refusals == [true, true, false])
+    }
 }

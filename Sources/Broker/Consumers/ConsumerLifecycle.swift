@@ -341,12 +341,12 @@ final class ConsumerLifecycle {
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
     }
 
-    /// Counts the subscriptions that join a group towards their user's rate. The refusal reports a brief overload, so
+    /// Counts the subscriptions that add a group towards their user's rate. The refusal reports a brief overload, so
     /// a failed resume keeps its state, and MQTT clients try again.
     private func chargeJoins(_ ids: [ConsumerSubscription.ID], of consumer: Consumer, at now: MonotonicTime) -> Refusal?
     {
         guard let sessionIndex = context.session(of: consumer) else { return nil }
-        let count = ids.count(where: { $0.group != nil })
+        let count = ids.count(where: { $0.group != nil && consumer.subscriptions[$0] == nil })
         return context.admitJoins(count, of: sessionIndex, at: now) ? nil : .loopIsBehind
     }
 

@@ -27,7 +27,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
 
     /// A 64-bit FNV-1a hash of `topic`, `acknowledges` and `name`. The hash is the same on all nodes.
     ///
-    /// The names are Unicode-normalized first, so that equal keys always have the same hash.
+    /// It uses the normalized names, so that equal keys always have the same hash.
     var hash64: UInt64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }

@@ -58,7 +58,7 @@ final class QueueGroupHandler {
             return .invalidMessage("\"group\" needs a topic name: \"\(filter)\" is a wildcard")
         }
         guard !options.name.isEmpty, options.name.utf8.count <= context.settings.textBytes else {
-            return .invalidMessage("\"group\" must have 1 to \(context.settings.textBytes) bytes")
+            return .invalidMessage("\"group\" must have 1 to \(context.settings.textBytes) bytes in Unicode NFC")
         }
         guard command.since == nil, command.conditions.isEmpty else {
             return .invalidMessage(

@@ -235,13 +235,15 @@ extension ShardContext {
     /// Enough for all workers of a full loop to reconnect at once.
     private static let joinBurst = 25_000
 
-    /// Counts new or changed responders and group members. Returns false if their user has exceeded the rate for them.
+    /// Counts subscriptions as a responder or group member. Returns false if the user has exceeded the rate for them.
     ///
-    /// Every event loop of every node must apply each such change at once. Leaving needs no limit, because it follows a
+    /// Every event loop of every node must apply each join at once. Leaving needs no limit, because it follows a
     /// join.
     func admitJoins(_ count: Int, of sessionIndex: SessionIndex, at now: MonotonicTime) -> Bool {
         guard count > 0 else { return true }
-        let user = sessions[sessionIndex].principal.user
+        var user = sessions[sessionIndex].principal.user
+        // Anonymous clients count by address. No token has a user name that starts with `$`.
+        if user.isEmpty { user = "$\(sessions[sessionIndex].address)" }
         guard joinRates.debt(of: user, at: now) == .zero else { return false }
         joinRates.charge(count, to: user, at: now)
         return true

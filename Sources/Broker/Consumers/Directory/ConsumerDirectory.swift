@@ -231,7 +231,7 @@ package struct ConsumerDirectory {
     ///
     /// Any connected user of a group can pay, so that one user's debt cannot keep the group from starting.
     private mutating func chargeClaim(_ key: ConsumerKey, to account: String, at now: MonotonicTime) -> Bool {
-        // Unlike the encoded size, this grows with the levels of the filters, which take time to decode.
+        // `memorySize` grows with the levels of the filters, which take time to decode.
         var size: Int = table[key]?.memorySize ?? 0
         // A client that keeps replacing its claim never waits for the peers, so even a small record must count.
         if claims[key] != nil { size += 2 * WriteBudget.freeBytes }
