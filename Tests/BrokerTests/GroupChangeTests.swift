@@ -235,6 +235,27 @@ extension GroupTests {
         for number in last { bench.send(.acknowledge(number), from: member.client) }
         #expect(bench.lines(member.client) == ["acknowledged", "acknowledged"])
     }
+
+    @Test("let many messages time out in portions, and in order")
+    func timeoutsInPortions() {
+        let bench = bench { $0.groups.window = 1_000 }
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        for number in 1...600 { bench.publish("work", "\(number)") }
+        bench.deliver()
+        bench.runUntilIdle()
+        #expect(given(bench, member).count == 600)
+
+        // `wait` would run all portions.
+        bench.now = Now(monotonic: bench.now.monotonic + .seconds(31), wall: bench.now.wall + .seconds(31))
+        bench.run { $0.advance(to: bench.now, into: &$1) }
+        var repeated = given(bench, member)
+        #expect(repeated.count == 256)
+        bench.runUntilIdle()
+        repeated += given(bench, member)
+        let expected: [String] = (1...600).map { "work work A:\($0) \($0) of g attempt 2" }
+        #expect(repeated == expected)
+    }
 }
 
 extension Bench {

@@ -6,10 +6,14 @@ import Model
 /// cancelled timeout is removed at once.
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
+    /// The maximum number of items that expire in one step. A client can make many thousands expire together.
+    private static let portionSize = 256
 
     /// The items, grouped by their rounded expiry time. Each set has one timer. An empty set is kept until its timer
     /// fires, so that a new item with the same time can reuse the timer. But it frees its storage at once.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
+    /// For each bucket that has partly expired, the order of its remaining items. Cancelled items stay in this list.
+    private var expiryOrders: [MonotonicTime: ArraySlice<Item>] = [:]
 
     /// Something that can time out.
     enum Item: Hashable {
@@ -42,10 +46,16 @@ struct Expiries {
         if buckets.values[index].isEmpty { buckets.values[index] = [] } else { buckets.values[index].shrinkIfSparse() }
     }
 
-    /// Removes and returns the items that expire at `time`, in a deterministic order. `time` must be a value that
-    /// ``insert(_:at:)`` returned.
-    mutating func removeExpired(at time: MonotonicTime) -> [Item] {
-        (buckets.removeValue(forKey: time) ?? []).sorted { $0.order < $1.order }
+    /// Removes and returns the next portion of the items that expire at `time`, in a deterministic order. `time` must
+    /// be a value that ``insert(_:at:)`` returned. If `hasMore` is true, the caller must set the timer again.
+    mutating func removeExpired(at time: MonotonicTime) -> (items: [Item], hasMore: Bool) {
+        guard var bucket = buckets.removeValue(forKey: time) else { return ([], false) }
+        let order = expiryOrders.removeValue(forKey: time) ?? bucket.sorted { $0.order < $1.order }[...]
+        let items: [Item] = order.prefix(Self.portionSize).compactMap { bucket.remove($0) }
+        guard !bucket.isEmpty else { return (items, false) }
+        buckets[time] = bucket
+        if order.count > Self.portionSize { expiryOrders[time] = order.dropFirst(Self.portionSize) }
+        return (items, true)
     }
 
     private static func rounded(_ time: MonotonicTime) -> MonotonicTime {
@@ -56,7 +66,7 @@ struct Expiries {
 
 extension Expiries.Item {
     /// The sort key for items that expire at the same time. There are no ties: a `request` and its `requestPause` have
-    /// the same key, but the pause always expires earlier.
+    /// the same key, but the pause is always in an earlier bucket.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .requestPause(let number), .openRequest(_, let number), .openDelivery(_, let number),

@@ -255,7 +255,7 @@ extension Shard {
         }
     }
 
-    /// Handles the timeouts that expire at this time.
+    /// Handles the next portion of the timeouts that expire at this time.
     private func expire(at time: MonotonicTime, _ turn: inout Turn) {
         for item in turn.removeExpired(at: time) {
             switch item {

@@ -110,8 +110,13 @@ package struct Turn {
     /// - Parameter time: the time that was passed to ``expire(_:at:)``.
     mutating func cancel(_ item: Expiries.Item, at time: MonotonicTime) { agenda.expiries.remove(item, at: time) }
 
-    /// Removes and returns the items that time out at `time`. Call this when the deadline `.expiry(time)` is due.
-    mutating func removeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
+    /// Removes and returns some of the items that time out at `time`. Call this when the deadline `.expiry(time)` is
+    /// due. If items remain, that deadline is due again in the next round.
+    mutating func removeExpired(at time: MonotonicTime) -> [Expiries.Item] {
+        let (items, hasMore) = agenda.expiries.removeExpired(at: time)
+        if hasMore { schedule(.expiry(time), at: now.monotonic) }
+        return items
+    }
 
     /// Registers a pending read and returns its new id. `purpose` says what to do with the result of the read.
     mutating func newRead(for purpose: ReadPurpose) -> ReadID {
