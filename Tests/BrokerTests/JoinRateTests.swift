@@ -57,4 +57,25 @@ struct JoinRateTests {
         let refusals: [Bool] = clients.map(isRefused)
         #expect(refusals == [true, true, false])
     }
+
+    @Test("loses its consumer if it keeps changing its rights, which announces all its groups again")
+    func changingRights() {
+        let bench = Bench.withConsumers()
+        for number in 0..<50 { bench.create("work/\(number)") }
+        let tokens: [Principal] = [[], ["staff"]].map { Principal(user: "ann", groups: $0, roles: ["user"]) }
+        let client = bench.openConsumer(0, as: tokens[0])
+        let groups: [ConsumerSubscription] = (0..<50).map {
+            ConsumerSubscription(.init(filter("work/\($0)"), group: "g"), guarantee: .atLeastOnce)
+        }
+        bench.send(.consumer(.subscribe(groups)), from: client)
+        #expect(bench.announced(echoing: false).count == 50)
+        var count = 0
+        while count < 1_000, !bench.lines(client).contains("taken over") {
+            count += 1
+            bench.send(.authenticate(token: "next"), from: client)
+            let (connection, reference, _) = bench.verifications.removeFirst()
+            bench.run { $0.verified(connection, reference, .success(tokens[count % 2]), at: bench.now, into: &$1) }
+        }
+        #expect((500...505).contains(count), "a burst of 25,000 joins, and three changes above it")
+    }
 }

@@ -41,8 +41,8 @@ package final class Consumer {
     /// The client's connection; nil for a *dispatcher*. A dispatcher is an internal consumer that reads messages for a
     /// ``ConsumerGroup`` and assigns them to the group's members.
     let connection: ConnectionID?
-    /// How many times in a row the client has changed its rights while too many announcements were waiting.
-    var backloggedRightsChanges: UInt8 = 0
+    /// How many times in a row the client has changed its rights while it could not have joined a group.
+    var excessRightsChanges: UInt8 = 0
     private var boxedWindow: Boxed<DeliveryWindow>
     var timeoutBarrier = TimeoutBarrier()
     /// Nil unless the consumer is durable.

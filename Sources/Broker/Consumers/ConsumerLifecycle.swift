@@ -217,15 +217,15 @@ final class ConsumerLifecycle {
             return evict(consumer, &turn)
         }
         consumer.reader.rightsChangedAfter = context.topics.deliveredThrough
-        // New rights must reach the groups even if the queues are full. So stop a client that keeps changing them.
         let principal = context.sessions[sessionIndex].principal
-        if !consumer.subscriptions.memberships.isEmpty, consumer.reportedPrincipal?.hasRights(of: principal) == false {
-            consumer.backloggedRightsChanges = context.hasPresenceBacklog() ? consumer.backloggedRightsChanges + 1 : 0
-            if consumer.backloggedRightsChanges > ConsumerLimits.backloggedRightsChanges {
-                return evict(consumer, &turn)
-            }
-        }
         let ids: [ConsumerSubscription.ID] = Array(consumer.subscriptions.memberships.keys)
+        // New rights must reach the groups even if a join would be refused. So stop a client that keeps changing them.
+        if !ids.isEmpty, consumer.reportedPrincipal?.hasRights(of: principal) == false {
+            let isAdmitted =
+                !context.hasPresenceBacklog() && context.admitJoins(ids.count, of: sessionIndex, at: turn.now.monotonic)
+            consumer.excessRightsChanges = isAdmitted ? 0 : consumer.excessRightsChanges + 1
+            if consumer.excessRightsChanges > ConsumerLimits.excessRightsChanges { return evict(consumer, &turn) }
+        }
         // A reload of the roles also leads here. It must not close a client whose token has stayed the same.
         let isUnchanged: Bool = consumer.isOpen && consumer.reportedPrincipal?.hasRights(of: principal) == true
         guard sharing.hasMemory(toAnnounce: ids, of: consumer) else {

@@ -28,9 +28,10 @@ enum ConsumerLimits {
     /// For each user, at most this many consumer groups may match the same topic. Admins are exempt.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
-    /// How many times in a row a group member may change its rights while too many announcements are waiting. The next
-    /// change closes the consumer. The end of a backlog does not reset the count; only a change without a backlog does.
-    static let backloggedRightsChanges: UInt8 = 2
+    /// How many times in a row a group member may change its rights while too many announcements are waiting, or while
+    /// its user exceeds the rate for joins. The next change closes the consumer. Only a change within these limits
+    /// resets the count.
+    static let excessRightsChanges: UInt8 = 2
     /// The maximum size in bytes of the announcement that tells the other nodes about a member of a consumer group. The
     /// announcement includes the user's roles and the token's `topics` claim.
     static let announcementBytes = 16 << 10
