@@ -11,7 +11,7 @@ from cluster import LIMIT, ROOT, eventually
 from javascript import FIXTURES, MODULES, Program, needs_chromium, needs_node, needs_react
 
 # The size in bytes that the client's README states: bundled and minified by esbuild with its default settings.
-SIZE_LIMIT = 21_570
+SIZE_LIMIT = 21_604
 # The limit for the compressed bundle: see Decisions/ClientSize.md in the documentation.
 GZIP_LIMIT = 10_000
 

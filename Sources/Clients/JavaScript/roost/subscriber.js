@@ -39,6 +39,9 @@ export function offsetIn(offsets, partition) {
 /** Returns the entries of a cursor whose offset is `COMPLETE`. */
 const completeEntries = (cursor) => fromEntries(entries(cursor).filter(([, offset]) => offset === COMPLETE));
 
+/** A name in Unicode Normalization Form C. The node accepts any spelling, but its events use this one. */
+export const normalized = (topic) => topic?.normalize?.() ?? topic;
+
 export const isWildcard = (topic) => /[+#]/.test(topic);
 
 /** Whether a filter matches a topic. `+` matches one level, and a final `#` matches all remaining levels. */
@@ -76,7 +79,7 @@ export class Subscriber {
   #deletedTopics = []; // {topic, time, partitions}, oldest first
 
   constructor(topic, options) {
-    this.topic = topic;
+    this.topic = normalized(topic);
     this.options = options;
   }
 

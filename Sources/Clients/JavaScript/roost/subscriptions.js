@@ -2,7 +2,7 @@ import { RoostError } from "./error.js";
 import { MAX_RESUME_ATTEMPTS } from "./limits.js";
 import { hasNoAttemptsLeft } from "./outbox.js";
 import { createPresenceTracker } from "./presence.js";
-import { isEqual, isWildcard, offsetIn, topicMatches } from "./subscriber.js";
+import { isEqual, isWildcard, normalized, offsetIn, topicMatches } from "./subscriber.js";
 
 const TRANSIENT_ERRORS = ["TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT"];
 /** A value for `since` that starts after the newest message of each topic. */
@@ -380,7 +380,7 @@ export function createSubscriptions({
    * the state is sent when the subscription becomes active.
    */
   const storePresence = (topic, state) => {
-    const subscription = subscriptions.get(topic);
+    const subscription = subscriptions.get(normalized(topic));
     if (subscription) subscription.presence.state = state;
     return subscription && !isLive(subscription);
   };

@@ -7,6 +7,7 @@ import hashlib
 import json
 import math
 import re
+import unicodedata
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -111,7 +112,8 @@ class Subscriber:
     """
 
     def __init__(self, topic: str, options: Options):
-        self.topic = topic
+        #: In Unicode Normalization Form C. The node accepts any spelling, but its events use this one.
+        self.topic = unicodedata.normalize("NFC", topic)
         self.options = options
         #: Whether the current node delivers messages to this subscription.
         self.live = False

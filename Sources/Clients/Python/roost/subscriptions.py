@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import unicodedata
 from typing import TYPE_CHECKING, Any, Callable
 
 from .errors import RoostError, comma_error
@@ -150,7 +151,7 @@ class Subscriptions:
 
     def store_presence(self, topic: str, state: Any) -> bool:
         """Stores this client's presence state. Returns True if the subscription is not active yet."""
-        subscription = self._subscriptions.get(topic)
+        subscription = self._subscriptions.get(unicodedata.normalize("NFC", topic))
         if not subscription:
             return False
         subscription.presence.state, subscription.presence.has_state = state, True
