@@ -196,7 +196,7 @@ extension PeerMessage {
             writer.request(request.id)
             writer.connection(request.connection)
             writer.string(request.session)
-            writer.string(request.topic.composedIfValid.text)
+            writer.string(request.topic.text)
             writer.string(request.user)
             writer.varint(UInt64(clamping: request.timeout.milliseconds))
             writer.lengthPrefixed(request.payload)

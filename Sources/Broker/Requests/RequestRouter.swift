@@ -140,7 +140,7 @@ package struct RequestRouter {
         let canCompare = responders[request.topic]?[address.session]?.generation != nil
         let peerMessage = RoutedRequest(
             id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
-            session: address.session, topic: request.topic, user: request.user,
+            session: address.session, topic: request.topic.composedIfValid, user: request.user,
             timeout: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload,
             permissions: canCompare ? request.permissions : nil)
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))

@@ -6,23 +6,20 @@ import Testing
 struct PeerMessageCostTests {
     private let origin = TestLedger.origin(1)
 
-    @Test("has normalized names on the wire, however the client has spelled them")
+    @Test("for a group member has normalized names, however the client has spelled them")
     func composedNames() {
         let message = Message(
             topic: topic("caf\u{E9}"), generation: 1, offset: 1, event: "", key: nil, publisher: "", source: "",
             messageID: nil, expiry: nil, payload: Array("1".utf8))
         let record = Record(origin: origin, slot: .system, position: 1, time: .zero, seen: 0, body: .message(message))
-        func encodings(_ name: String) -> [[UInt8]] {
+        func encoding(_ name: String) -> [UInt8] {
             let work = GroupDelivery(
                 id: DeliveryID(origin: origin, loop: 0, number: 1), connection: .number(1), session: "s",
                 key: GroupKey(topic: topic(name), name: name, acknowledges: false), attempt: 1,
                 item: Sequenced(sequence: 0, record: record))
-            let request = RoutedRequest(
-                id: RequestID(origin: origin, loop: 0, number: 1), connection: .number(1), session: "s",
-                topic: topic(name), user: "", timeout: .seconds(1), payload: [])
-            return [PeerMessage.work(work).encoded, PeerMessage.request(request).encoded]
+            return PeerMessage.work(work).encoded
         }
-        let isSame: Bool = encodings("cafe\u{301}") == encodings("caf\u{E9}")
+        let isSame: Bool = encoding("cafe\u{301}") == encoding("caf\u{E9}")
         #expect(isSame)
     }
 
