@@ -17,7 +17,10 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     }
 
     init(_ topic: TopicName, _ options: Command.GroupOptions) {
-        self.topic = topic.composedIfValid
+        // A topic from an older release can have a spelling that grows when it is normalized. A group's record is valid
+        // only if the name leaves room for the dead-letter prefix.
+        let normalized = topic.composedIfValid
+        self.topic = normalized.text.utf8.count <= TopicName.maximumLengthWithDeadLetters ? normalized : topic
         name = options.name
         acknowledges = options.acknowledges
         var (text, hasher) = (options.name, Hasher())

@@ -28,4 +28,11 @@ struct GroupSpellingTests {
         #expect(ids[0] != ids[1])
         #expect(Set(ids + ids).count == 2)
     }
+
+    @Test("keeps its topic's spelling if the normalized name would be too long for dead letters")
+    func growingTopic() {
+        // U+0958 has 3 bytes, and its normal form has 6.
+        let name = topic(String(repeating: "x", count: 246) + "\u{958}")
+        #expect(GroupKey(topic: name, name: "g", acknowledges: true).topic.deadLetters != nil)
+    }
 }
