@@ -13,10 +13,11 @@ from wire import Wire
 
 
 def let_work(node, seconds):
-    """Returns when the node has used this much CPU time, or has been idle for a second."""
-    used = 0
-    while used < seconds and (recent := cpu_seconds(node, lambda: time.sleep(1))) > 0.02:
-        used += recent
+    """Returns when the node has used this much CPU time, or has been idle for three seconds in a row."""
+    used = idle = 0
+    while used < seconds and idle < 3:
+        recent = cpu_seconds(node, lambda: time.sleep(1))
+        used, idle = used + recent, 0 if recent > 0.02 else idle + 1
 
 
 def test_the_redeliveries_of_consumer_groups_do_not_pile_up(monkeypatch):
