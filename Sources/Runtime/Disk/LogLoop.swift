@@ -504,7 +504,10 @@ struct LogLoop: ~Copyable {
     private mutating func sweepBeforeCompaction() -> RetentionSweep? {
         if let (sweep, since) = pausedSweep.take() {
             // If the next compaction is already due, writers are outrunning the sweep. Finish it without a break.
-            if isCompactionDue { return sweep }
+            if isCompactionDue {
+                if !isCompacting { diskWatch?.compactionStarted() }
+                return sweep
+            }
             // Run for as long as the pause lasted, to get half of a busy thread's time.
             let pause: Duration = clocks().monotonic - since
             return advance(sweep, for: min(max(pause, Self.sweepTurn.shortest), Self.sweepTurn.longest))
