@@ -117,6 +117,36 @@ struct CombiningMarkTests {
         bench.send(.createTopic(.init(name: topic("t"), owner: owner)), from: admin)
         #expect(bench.ledger.registry.topic(topic("t"))?.owner.utf8.count == 16_384)
     }
+
+    @Test(
+        "is not normalized to decide who may read the report of a scheduled query",
+        .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: ["alice", "bob"])
+    func reportOfQuery(reader: String) {
+        let bench = Bench()
+        bench.create(ScheduleReport.topic)
+        let admin = bench.open(0, Principal(user: "root", roles: ["admin"]))
+        let client = bench.open(1, Principal(user: reader, roles: ["user"]))
+        bench.send(.follow(ScheduleReport.topic), from: client)
+        bench.runUntilIdle()
+        func deliveryCost(of name: String) -> Int? {
+            let names: [String] = (0..<8).map { "\"\($0)\(name)\"" }
+            let json = #"{"owner":"alice","topics":[\#(names.joined(separator: ","))]}"#
+            var publish = Command.Publish(topic: topic(ScheduleReport.topic), payload: Array(json.utf8))
+            // This header marks the report of a query. It lists no roles and no groups.
+            publish.headers = [MessageHeader(name: ":rights", value: [0, 0])]
+            bench.send(.publish(publish), from: admin)
+            return bench.instructions { bench.deliver() }
+        }
+        // Swift sets up types and globals at their first use. That work must not be counted.
+        _ = deliveryCost(of: "\u{E9}")
+        let plain = deliveryCost(of: String(repeating: "x", count: 120))
+        let marked = deliveryCost(of: String(repeating: "\u{301}", count: 60))
+        let shown: Int = bench.lines(client).count(where: { $0.hasPrefix("event") })
+        #expect(shown == (reader == "alice" ? 3 : 0))
+        guard let plain, let marked else { return }
+        let extra: Int = marked - plain
+        #expect(extra < 64_000)
+    }
 }
 
 @Suite("A message that excludes a session")

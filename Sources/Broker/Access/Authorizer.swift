@@ -274,12 +274,12 @@ package final class Authorizer {
         // Compare bytes, because two names that differ only in their Unicode spelling are different users.
         let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
         let isCreator =
-            isOwner && !principal.isForeign && ScheduleReport.hasRights(ofRun: message, on: audience.topics, principal)
+            isOwner && !principal.isForeign && ScheduleReport.hasRights(ofRun: message, for: audience, principal)
         if isCreator, !principal.isAnonymous { return true }
         // A query's SQL and parameters are private. Whoever can write its topics could work them out from its results.
         if ScheduleReport.isOfQuery(message), !isCreator { return false }
-        guard let streams = readers.streams else { return false }
-        return zip(audience.topics, streams).allSatisfy {
+        guard let streams = readers.streams, let topics = audience.topics else { return false }
+        return zip(topics, streams).allSatisfy {
             context.access.refusal(of: .read, on: $0, $1, for: principal) == nil
         }
     }
@@ -289,16 +289,16 @@ package final class Authorizer {
         guard let audience = audiences.audience(of: message) else {
             return ScheduleReport.Readers(audience: nil, streams: nil)
         }
-        // Only its owner sees the report of a query, and only an anonymous owner needs the rights to its topics.
-        if ScheduleReport.isOfQuery(message), audience.owner?.isEmpty != true {
+        // Only its owner sees the report of a query. The topics' permissions matter only if that owner is anonymous.
+        guard !ScheduleReport.isOfQuery(message) || audience.owner?.isEmpty == true, let topics = audience.topics else {
             return ScheduleReport.Readers(audience: audience, streams: nil)
         }
-        let current = audience.topics.compactMap { context.topics[$0] }
+        let current = topics.compactMap { context.topics[$0] }
         let definitions = current.map { context.topics.readDefinition(of: $0) }
         // Check that no topic was deleted and created again since the report was published. The permissions of a new
         // topic must not decide who sees a report about the old topic, which may have been private.
         let areSameTopics =
-            current.count == audience.topics.count
+            current.count == topics.count
             && ScheduleReport.isAbout(current.map(\.definition), message, publishedAt: time)
         // A schedule's report could reveal details of the messages that the schedule has read. So a user may see the
         // report only if the user may see all messages in the schedule's topics. Read permission is normally enough for

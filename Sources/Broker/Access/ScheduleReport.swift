@@ -9,7 +9,24 @@ import Model
 /// read.
 package enum ScheduleReport {
     /// The owner and the topics of a schedule.
-    typealias Audience = (owner: String?, topics: [TopicName])
+    final class Audience {
+        let owner: String?
+        private let names: [String]
+        /// The topics; nil if a name is invalid. A query can have 64, and normalizing their names can take
+        /// milliseconds. So they are parsed only on demand.
+        private(set) lazy var topics: [TopicName]? = try? names.map { try TopicName($0) }
+
+        fileprivate init(owner: String?, names: [String]) {
+            self.owner = owner
+            self.names = names
+        }
+
+        /// Whether the `topics` claim of a token allows one of the actions in each topic. True if there is no claim.
+        fileprivate func isWithinClaim(of principal: Principal, for actions: [AccessAction]) -> Bool {
+            guard principal.narrowing != nil else { return true }
+            return topics?.allSatisfy { topic in actions.contains { principal.isWithinClaim($0, topic) } } ?? false
+        }
+    }
 
     /// The data needed to check who may read a report. It is the same for every subscriber.
     struct Readers {
@@ -83,9 +100,9 @@ package enum ScheduleReport {
     ///
     /// A schedule keeps the roles and groups that its creator had at creation time. The creator may have lost some of
     /// them since. The report could then reveal data that the creator may no longer see, such as a query's row count.
-    static func hasRights(ofRun report: Message, on topics: [TopicName], _ principal: Principal) -> Bool {
+    static func hasRights(ofRun report: Message, for audience: Audience, _ principal: Principal) -> Bool {
         guard let header = report.header(rightsHeader) else {
-            return topics.allSatisfy { principal.isWithinClaim(.read, $0) || principal.isWithinClaim(.write, $0) }
+            return audience.isWithinClaim(of: principal, for: [.read, .write])
         }
         var reader = ByteReader(header)
         for current in [principal.roles, principal.groups] {
@@ -93,7 +110,7 @@ package enum ScheduleReport {
                 needed == current || Set(current).isSuperset(of: needed)
             else { return false }
         }
-        return topics.allSatisfy { principal.isWithinClaim(.read, $0) }
+        return audience.isWithinClaim(of: principal, for: [.read])
     }
 
     /// Reads a schedule's owner and topics from a report about that schedule. The caller uses them to decide who can
@@ -103,7 +120,7 @@ package enum ScheduleReport {
         guard let fields = try? JSONView(parsing: payload).fields([topicsKey, ownerKey]),
             let names = fields[0]?.elements(), !names.isEmpty
         else { return nil }
-        let topics = names.compactMap { $0.string.flatMap { try? TopicName($0) } }
-        return topics.count == names.count ? (fields[1]?.string, topics) : nil
+        let texts: [String] = names.compactMap(\.string)
+        return texts.count == names.count ? Audience(owner: fields[1]?.string, names: texts) : nil
     }
 }

@@ -291,7 +291,8 @@ final class ScheduleRunner: Sendable {
         writer.key(ScheduleReport.topicsKey)
         writer.beginArray()
         // Readers of the report parse these names, and would have to normalize any other spelling each time.
-        // A name that becomes too long is invalid, like any overlong name, so only admins see the report.
+        // If a normalized name exceeds 255 bytes, only admins and the owner see the report. The owner then needs a
+        // token without a `topics` claim.
         for name in outcome.topics { writer.string(name.utf8.count <= TopicName.maximumLength ? name.composed : name) }
         writer.endArray()
         if let refusal = outcome.refusal {
