@@ -232,7 +232,7 @@ package final class ShardContext {
 extension ShardContext {
     /// The rate for one user on one node. The loops divide it, because each must apply the changes of all of them.
     private static let joinsPerSecond = 1_000
-    /// Enough for all workers of a full loop to reconnect at once.
+    /// Enough for the most responders and group members that a loop can have, if they all reconnect at once.
     private static let joinBurst = 25_000
 
     /// Counts subscriptions as a responder or group member. Returns false if the user has exceeded the rate for them.
