@@ -177,9 +177,13 @@ final class GroupMemberHandler {
 
     // MARK: Calls that are passed on to `GroupMemberships`
 
-    /// Checks whether a connection can join a queue group.
-    func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
-        memberships.refusal(topic, connection, announced: announced)
+    /// Checks whether the user, the connection and the event loop have room for a member of a queue group.
+    func limitRefusal(of key: GroupKey, _ sessionIndex: SessionIndex) -> Refusal? {
+        let connection = context.sessions[sessionIndex].connection
+        guard memberships.group(of: connection, in: key.topic) != key else { return nil }
+        let user = context.sessions[sessionIndex].principal.user
+        return memberships.limitRefusal(of: key, to: user)
+            ?? memberships.refusal(key.topic, connection, announced: context.announcedCount(for: user))
     }
 
     /// Tells all nodes that a connection has joined a queue group.

@@ -71,10 +71,7 @@ final class QueueGroupHandler {
         }
         let key = GroupKey(name, options)
         if options.acknowledges, let refusal = limitRefusal(of: key, in: topic, sessionIndex) { return refusal }
-        let user = context.sessions[sessionIndex].principal.user
-        if let refusal = groupMembers.memberships.limitRefusal(of: key, to: user) { return refusal }
-        let announced = context.announcedCount(for: user)
-        return groupMembers.refusal(name, context.sessions[sessionIndex].connection, announced: announced)
+        return groupMembers.limitRefusal(of: key, sessionIndex)
     }
 
     /// Returns a refusal if the group is new and would exceed a limit on the number of groups.

@@ -83,6 +83,11 @@ final class RequestHandler {
         if let topic = context.topics.index(of: name), let refusal = authorizer.answerRefusal(sessionIndex, topic) {
             return refusal
         }
+        return limitRefusal(name, sessionIndex)
+    }
+
+    /// Checks whether the connection and the event loop have room for a responder of a topic.
+    func limitRefusal(_ name: TopicName, _ sessionIndex: SessionIndex) -> Refusal? {
         let announced = context.announcedCount(for: context.sessions[sessionIndex].principal.user)
         return requests.registrationRefusal(name, context.sessions[sessionIndex].connection, announced: announced)
     }

@@ -217,10 +217,7 @@ final class SubscriptionHandler {
             preconditionFailure("only a topic has responders and groups")
         }
         let participant = context.sessions[sessionIndex].participant
-        // Check the user's group limit again. The user may have joined other groups while this subscription waited.
-        if let group = task.group,
-            let refusal = groupMembers.memberships.limitRefusal(of: GroupKey(name, group), to: participant.user)
-        {
+        if let refusal = subscriptionLifecycle.announcementRefusal(task, sessionIndex) {
             return subscriptionLifecycle.abandon(id, refusal, &turn)
         }
         // The topic may have been deleted or changed while the subscription waited.

@@ -112,7 +112,18 @@ final class SubscriptionLifecycle {
             return .topicUnknown(context.topics[topic].name)
         }
         if task.responds, let refusal = authorizer.answerRefusal(sessionIndex, topic) { return refusal }
-        return limitRefusal(task, sessionIndex) ?? presence.joinRefusal(task, sessionIndex, at: now)
+        return limitRefusal(task, sessionIndex) ?? announcementRefusal(task, sessionIndex)
+            ?? presence.joinRefusal(task, sessionIndex, at: now)
+    }
+
+    /// Checks the limits on responders and group members. Returns nil for an entry that is already announced.
+    ///
+    /// Call this right before adding the entry. A subscription that waits does not count towards the limits, so other
+    /// subscriptions can take the room meanwhile.
+    func announcementRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Refusal? {
+        guard task.responds || task.group != nil, let name = task.filter.exact else { return nil }
+        if task.responds, let refusal = requests.limitRefusal(name, sessionIndex) { return refusal }
+        return task.group.flatMap { groupMembers.limitRefusal(of: GroupKey(name, $0), sessionIndex) }
     }
 
     /// Returns the reason why a connection cannot have another subscription; nil if it can.
