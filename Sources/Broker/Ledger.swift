@@ -242,8 +242,9 @@ package struct TopicCreation: Sendable {
     /// The dead-letter topic cannot be created if `source` has been deleted. Its generation number will be at least as
     /// high as that of `source`.
     package let source: TopicDefinition?
-    /// Whether the request has named the permission mask, instead of taking a default.
-    package var hasExplicitPermission = false
+    /// Whether the topic may have more readers than a deleted private topic of this name. The request must name the
+    /// permission mask, with a token that may set it.
+    package var mayWidenAccess = false
     /// Whether an admin has asked for the topic explicitly.
     package var isByAdmin = false
 

@@ -6,7 +6,7 @@ import mqtt
 from cluster import Cluster, eventually
 from live import Refused, live
 from test_waiting_writes import ALL_RIGHTS, ANN, EVE, OWNER_ONLY, ROOT
-from tokens import auth_flags
+from tokens import auth_flags, token
 
 HELD = "INVALID_MESSAGE.*held for its owner"
 RULES = f'topics:\n  "inbox/#": {{create-on-use: true, permission: {OWNER_ONLY}}}\n'
@@ -31,6 +31,16 @@ def test_another_user_cannot_take_the_name_on_any_node(pair, topic, options):
     for node in pair:
         with live(node, EVE) as eve, pytest.raises(Refused, match=HELD):
             eve.create(topic, **options)
+
+
+@pytest.mark.parametrize("role", ["user", "admin"])
+def test_a_token_that_may_not_read_a_topic_cannot_replace_it_with_a_public_one(pair, topic, role):
+    with live(pair[0], token("ann", [role], topics={"manage": [topic]})) as device:
+        device.create(topic, permission=OWNER_ONLY)
+        device.ask("destroy-topic", topicName=topic)
+        with pytest.raises(Refused, match=HELD):
+            device.create(topic, permission=OWNER_ONLY | 2)
+        device.create(topic, permission=OWNER_ONLY)
 
 
 @pytest.mark.parametrize("user", [ANN, ROOT], ids=["owner", "admin"])

@@ -57,7 +57,9 @@ package final class TopicHandler {
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? context.settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? defaultPermission(under: reservation)))
-        creation.hasExplicitPermission = create.permission != nil
+        creation.mayWidenAccess =
+            create.permission != nil
+            && context.access.maskChangeRefusal(of: creation.preview, for: session.principal) == nil
         creation.isByAdmin = isAdmin
         if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)

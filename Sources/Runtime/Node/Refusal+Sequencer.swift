@@ -33,7 +33,8 @@ extension Refusal {
         case .nameIsHeld:
             self = .invalidMessage(
                 "the name of the deleted private topic \"\(topic)\" is held for its owner (name-hold-seconds): "
-                    + "use another name, or let the owner or an admin create it with \"permission\"")
+                    + "use another name, or let the owner or an admin create it with \"permission\" "
+                    + "and a token that may read it")
         case .tooManyDeletions:
             self = .unavailable(
                 "the owner of topic \"\(topic)\" has deleted too many topics: reuse the name of a deleted topic, "

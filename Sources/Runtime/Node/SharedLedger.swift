@@ -392,7 +392,7 @@ package final class LoopLedger: Ledger, Sendable {
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
             return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
         }
-        let chooser: HeldNames.Chooser = !topic.hasExplicitPermission ? .nobody : topic.isByAdmin ? .admin : .owner
+        let chooser: HeldNames.Chooser = !topic.mayWidenAccess ? .nobody : topic.isByAdmin ? .admin : .owner
         return write(topic.name) { sequencer, now, batch in
             guard sequencer.heldNames.allows(topic.preview, chosenBy: chooser, at: now) else {
                 return .failure(.nameIsHeld)
