@@ -462,7 +462,9 @@ final class ConsumerLifecycle {
                     consumer.steps.prepend(step)
                     return turn.schedule(.consumer(consumer.id, .steps), at: deadline)
                 }
-                let reason = "the group could not start: it needs a majority of the nodes, and room for its position"
+                let reason =
+                    "the group could not start: it needs a majority of the nodes, room for its position, "
+                    + "and a user who is within the rate limit for starting groups"
                 fail(id, of: consumer, because: .unavailable(reason), &turn)
             case .finishOpening(let opened): finishOpening(consumer, as: opened, &turn)
             case .finishSubscribing(let entries, let reference):

@@ -55,8 +55,9 @@ private final class Directories {
         return run(on: node) { $0.open(consumer, request, &$1) }
     }
 
-    func save(_ id: ConsumerID, progress: UInt8) -> [String] {
-        run(on: 1) { $0.save(consumer, address(id, 1), ConsumerSnapshot(progress: [progress]), &$1) }
+    func save(_ id: ConsumerID, progress: UInt8, size: Int = 1) -> [String] {
+        let snapshot = ConsumerSnapshot(progress: [UInt8](repeating: progress, count: size))
+        return run(on: 1) { $0.save(consumer, address(id, 1), snapshot, &$1) }
     }
 
     /// Closes the consumer on node 1.
@@ -113,6 +114,7 @@ private final class Directories {
                 told.append(snapshot.map { "\(id) resumes \($0.progress)" } ?? "\(id) starts")
                 holders.insert(id)
             case .directory(.saved(let id, let refusal)): told.append("\(id) \(refusal == nil ? "ready" : "refused")")
+            case .directory(.throttled(let id, _)): told.append("\(id) throttled")
             case .directory(.evicted(let id)):
                 told.append("\(id) evicted")
                 evicted.append((id, node))
@@ -226,6 +228,40 @@ struct ConsumerDirectoryTests {
         cluster.run(on: 1) { $0.setUsers(["alice", "bob"], of: cluster.consumer, &$1) }
         cluster.open(101, resumes: false)
         #expect(burst < 20 && cluster.delayed.count == burst + 1)
+    }
+
+    @Test("limits how fast a user starts and stops large groups, even with new names", arguments: [1, 2])
+    func groupChurn(userCount: Int) {
+        let users = Array(["alice", "bob"].prefix(userCount))
+        let cluster = Directories(nodes: 2)
+        func startsAndStops(_ id: ConsumerID) -> Bool {
+            cluster.consumer = .group(.everything, name: Array("\(id)".utf8))
+            cluster.run(on: 1) { $0.setUsers(users, of: cluster.consumer, &$1) }
+            guard cluster.open(id).contains("\(id) starts") else { return false }
+            _ = cluster.save(id, progress: 7, size: 1 << 19)
+            cluster.run(on: 1) { $0.setUsers([], of: cluster.consumer, &$1) }
+            cluster.close(id, progress: 7, size: 1 << 19)
+            return true
+        }
+        let ids: ClosedRange<ConsumerID> = 1...130
+        let count: Int = ids.count(where: startsAndStops)
+        #expect((55...58).contains(count / userCount), "a burst of 16 MiB, and a debt of 40 MiB")
+        cluster.time += .seconds(1)
+        #expect(startsAndStops(131))
+    }
+
+    @Test("slows down the saves of a large group only if all its users are in debt, and still starts other groups")
+    func groupSaves() {
+        let cluster = Directories(nodes: 1)
+        cluster.consumer = .group(.everything, name: [1])
+        cluster.open(1)
+        func isThrottled() -> Bool { cluster.save(1, progress: 7, size: 1 << 20).contains("1 throttled") }
+        let throttled: Int = (0..<80).count(where: { _ in isThrottled() })
+        #expect((62...64).contains(throttled), "all but the first save and a burst of 16 MiB")
+        cluster.run(on: 1) { $0.setUsers(["alice", "bob"], of: cluster.consumer, &$1) }
+        #expect(!isThrottled())
+        cluster.consumer = .group(.everything, name: [2])
+        #expect(cluster.open(2).contains("2 starts"))
     }
 
     @Test("answers only a node's latest inquiry, and does not want the answer back if it is lost")

@@ -24,12 +24,6 @@ package struct ConsumerDirectory {
     /// The maximum number of waiting inquiries (questions from other nodes) about one consumer. Further inquiries are
     /// rejected at once.
     private static let inquiryLimit = 64
-    /// A user who exceeds their ``WriteBudget`` goes into debt. If the debt would take longer than this to pay off, the
-    /// user cannot create stored consumers.
-    ///
-    /// Creating a consumer is cheap, but closing it can write a large record. The node cannot refuse to close a
-    /// consumer, so it refuses to create one instead.
-    private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
     private let settings: ShardSettings
@@ -56,9 +50,10 @@ package struct ConsumerDirectory {
     /// instead. With a single budget, frequent saves could keep a user's clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
-    /// Limits the records that peers send in answer to claims. Groups count separately, because other members can make
-    /// a user pay for them.
-    private var claimBudgets = (consumers: WriteBudget(), groups: WriteBudget())
+    /// Limits the records that peers send in answer to claims.
+    private var claimBudget = WriteBudget()
+    /// Groups count separately, because other members can make a user pay for them.
+    private var groupWrites = GroupWriteBudget()
     /// The writes made since the last call of `drainWrites`, if a consumer is waiting for them. `holder` is the address
     /// of that consumer. The consumer must be notified once the write is replicated.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
@@ -218,7 +213,7 @@ package struct ConsumerDirectory {
         if let rights = request.rights, claims[key]?.request?.rights?.exceeds(rights) == true {
             return turn.send(.saved(request.address.id, .unavailable(Self.contention)), to: request.address)
         }
-        guard chargeClaim(key, to: request.account, at: turn.now.monotonic) else {
+        guard chargeClaim(key, request, at: turn.now.monotonic) else {
             return turn.send(.saved(request.address.id, .rateLimited), to: request.address)
         }
         abandonClaim(key, &turn)
@@ -228,16 +223,20 @@ package struct ConsumerDirectory {
 
     /// Charges a user for the stored record, which every peer sends even if the claim is abandoned or writes nothing.
     /// Returns false if the user must wait.
-    ///
-    /// Any connected user of a group can pay, so that one user's debt cannot keep the group from starting.
-    private mutating func chargeClaim(_ key: ConsumerKey, to account: String, at now: MonotonicTime) -> Bool {
+    private mutating func chargeClaim(
+        _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
+    ) -> Bool {
         // `memorySize` grows with the levels of the filters, which take time to decode.
         var size: Int = table[key]?.memorySize ?? 0
         // A client that keeps replacing its claim never waits for the peers, so even a small record must count.
         if claims[key] != nil { size += 2 * WriteBudget.freeBytes }
-        guard size > WriteBudget.freeBytes else { return true }
-        guard key.isGroup else { return claimBudgets.consumers.charge(size, toOneOf: [account], at: now) }
-        return claimBudgets.groups.charge(size, toOneOf: [account] + (usersOfGroups[key] ?? []), at: now)
+        if key.isGroup {
+            let users: [String] = usersOfGroups[key] ?? [request.account]
+            return groupWrites.admitStart(of: request.address, size: size, users: users, at: now)
+        }
+        if size > WriteBudget.freeBytes, claimBudget.debt(of: request.account, at: now) > .zero { return false }
+        claimBudget.charge(size, to: request.account, at: now)
+        return true
     }
 
     /// Charges the user's ``WriteBudget`` for the record that is written when a consumer opens. Returns false if the
@@ -246,8 +245,8 @@ package struct ConsumerDirectory {
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
         guard request.expiry > .zero || request.will != nil else { return true }
-        // Opening a group does not count against the user's write budget. Neither does a request that will be
-        // redirected to another consumer: the budget is charged later, when that other consumer is opened.
+        // Groups have their own budget. A request that will be redirected to another consumer is charged later, when
+        // that consumer is opened.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
         let size =
@@ -255,7 +254,7 @@ package struct ConsumerDirectory {
             + (request.rights?.encoded.count ?? 0)
         let debt = openBudget.debt(of: request.account, at: now)
         if size > WriteBudget.freeBytes, debt > .zero { return false }
-        if resumed == nil, request.expiry > .zero, debt > Self.creationDebtLimit { return false }
+        if resumed == nil, request.expiry > .zero, debt > WriteBudget.creationDebtLimit { return false }
         openBudget.charge(size, to: request.account, at: now)
         return true
     }
@@ -264,9 +263,14 @@ package struct ConsumerDirectory {
     /// must wait before it saves again.
     private mutating func chargeSave(of holder: Holder, _ turn: inout Turn) {
         let (record, now) = (holder.record, turn.now.monotonic)
-        guard record.size > WriteBudget.freeBytes, !record.key.isGroup else { return }
-        saveBudget.charge(record.size, to: record.account, at: now)
-        let debt = saveBudget.debt(of: record.account, at: now)
+        var debt = Duration.zero
+        if record.key.isGroup {
+            let users: [String] = usersOfGroups[record.key] ?? [record.account]
+            debt = groupWrites.chargeSave(of: holder.address, size: record.size, users: users, at: now)
+        } else if record.size > WriteBudget.freeBytes {
+            saveBudget.charge(record.size, to: record.account, at: now)
+            debt = saveBudget.debt(of: record.account, at: now)
+        }
         if debt > .zero { turn.send(.throttled(holder.address.id, until: now + debt), to: holder.address) }
     }
 
@@ -289,6 +293,8 @@ package struct ConsumerDirectory {
         _ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot?, expiry: Duration?,
         keepsWill: Bool, _ turn: inout Turn
     ) {
+        var writtenSize = 0
+        defer { if key.isGroup { groupWrites.chargeStop(of: address, size: writtenSize, at: turn.now.monotonic) } }
         if claims[key]?.request?.address == address { endClaim(key, &turn) }
         guard let holder = holders[key], holder.address == address else { return }
         holders[key] = nil
@@ -308,7 +314,8 @@ package struct ConsumerDirectory {
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
             cleanUp(record, &turn)
-            if !key.isGroup { openBudget.charge(table[key]?.size ?? 0, to: record.account, at: turn.now.monotonic) }
+            writtenSize = table[key]?.size ?? 0
+            if !key.isGroup { openBudget.charge(writtenSize, to: record.account, at: turn.now.monotonic) }
         }
         if table[key] != nil { reviews.append(key, &turn) }
         proceed(key, &turn)
