@@ -368,6 +368,29 @@ def test_the_report_of_a_failed_deletion_does_not_quote_the_key(guarded, dashboa
     assert told["code"] == "ROW_NOT_FOUND" and "SECRET" not in json.dumps(told)
 
 
+def test_failing_schedules_can_neither_flood_the_log_nor_forge_its_lines(dashboard):
+    with Cluster(1) as (node,):
+        began, board = time.monotonic(), dashboard(node)
+        assert node.call("POST", "/api/v1/topics", {"name": "rows", "kind": "table"})[0] == 201
+        for _ in range(20):
+            add(node, name="noise", interval=1_000, publish={"topic": "rows", "key": "a\nFORGED", "message": None})
+        for _ in range(40):
+            assert not board.receive()["success"]
+        lines = node.log.read_text().splitlines()
+        assert 0 < sum("a schedule failed" in line for line in lines) <= time.monotonic() - began + 1
+        assert not any(line.startswith("FORGED") for line in lines)
+
+
+def test_the_text_log_escapes_control_characters(tmp_path):
+    configuration = tmp_path / "node.yaml"
+    configuration.write_text("{}")
+    with Cluster(1, "--config", str(configuration)) as (node,):
+        configuration.write_text('"a\\e[2J\\nFORGED": 1')
+        node.process.send_signal(signal.SIGHUP)
+        eventually("the node has logged the unknown key", lambda: "FORGED" in node.log.read_text())
+        assert "a\\u{1B}[2J\\nFORGED" in node.log.read_text()
+
+
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
     assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
     board = dashboard(guarded, guarded.token)

@@ -11,10 +11,27 @@ enum LogOutput {
         let isJSON = configuration.logFormat == .json
         LoggingSystem.bootstrap { label in
             if isJSON { return JSONLogHandler(label: label, level: level) }
-            var handler = StreamLogHandler.standardError(label: label)
+            var handler = StreamLogHandler(label: label, stream: TextLogStream())
             handler.logLevel = level
             return handler
         }
+    }
+}
+
+/// Writes text lines to standard error. Escapes control characters, so that text from a client cannot forge a line or
+/// send commands to a terminal.
+private struct TextLogStream: TextOutputStream, Sendable {
+    /// - Parameter line: a whole log entry, including its final line feed.
+    func write(_ line: String) {
+        var escaped = ""
+        for scalar in line.unicodeScalars.dropLast() {
+            if scalar.properties.generalCategory == .control {
+                escaped += scalar.escaped(asASCII: true)
+            } else {
+                escaped.unicodeScalars.append(scalar)
+            }
+        }
+        FileHandle.standardError.writeOrDrop(Data((escaped + "\n").utf8))
     }
 }
 

@@ -14,6 +14,7 @@ final class ScheduleRunner: Sendable {
 
     private let engine: Engine
     private let scheduler: Mutex<Scheduler>
+    private let nextLogLine = Mutex(MonotonicTime.zero)
     private let loop = Mutex<Task<Void, Never>?>(nil)
     /// The queue on which the SQL of schedules is parsed. Parsing must not block a thread that serves clients: a long
     /// statement takes tens of milliseconds, and many schedules can be due at once.
@@ -121,12 +122,11 @@ final class ScheduleRunner: Sendable {
             outcome = await attempt(firing, plan)
         }
         guard let port = engine.loops.all.first else { return }
-        if let refusal = outcome.refusal {
+        if let refusal = outcome.refusal, claimLogLine() {
+            let reason = refusal.reportedSentence
             engine.logger.notice(
                 "a schedule failed",
-                metadata: [
-                    "schedule": "\(firing.schedule.id)", "code": "\(refusal.code)", "reason": "\(refusal.sentence)",
-                ])
+                metadata: ["schedule": "\(firing.schedule.id)", "code": "\(refusal.code)", "reason": "\(reason)"])
         }
         // If a topic was deleted and recreated while the schedule ran, the schedule may have used either the old or the
         // new topic. In that case, report the topic's generation as 0 (unknown).
@@ -248,7 +248,18 @@ final class ScheduleRunner: Sendable {
         return .changeTopic(topic, retention: retention, permission: nil)
     }
 
+    /// Returns true at most once a second. Users decide how many schedules fail, and must not be able to flood the log.
+    private func claimLogLine() -> Bool {
+        let now = engine.settings.clock().monotonic
+        return nextLogLine.withLock { next in
+            guard now >= next else { return false }
+            next = now + .seconds(1)
+            return true
+        }
+    }
+
     private func report(_ refusal: Refusal) {
+        guard claimLogLine() else { return }
         engine.logger.warning(
             "the result of a schedule could not be published", metadata: ["reason": "\(refusal.sentence)"])
     }
