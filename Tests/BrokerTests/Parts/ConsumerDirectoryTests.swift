@@ -243,11 +243,11 @@ struct ConsumerDirectoryTests {
             cluster.close(id, progress: 7, size: 1 << 19)
             return true
         }
-        let ids: ClosedRange<ConsumerID> = 1...130
+        let ids: ClosedRange<ConsumerID> = 1...40
         let count: Int = ids.count(where: startsAndStops)
-        #expect((55...58).contains(count / userCount), "a burst of 16 MiB, and a debt of 40 MiB")
+        #expect((12...14).contains(count / userCount), "each costs 4.5 MiB, and the burst and debt allow 56 MiB")
         cluster.time += .seconds(1)
-        #expect(startsAndStops(131))
+        #expect(startsAndStops(41))
     }
 
     @Test("slows down the saves of a large group only if all its users are in debt, and still starts other groups")

@@ -39,6 +39,10 @@ package struct WriteBudget {
 ///
 /// A group has several users. Any of them can pay, so that no member can hold up the others.
 struct GroupWriteBudget {
+    /// How many times the growth of a starting group counts. One small request creates a position of up to 1 MiB, so
+    /// the plain rate lets a client keep every disk busy. A group that only moves to another node does not grow.
+    private static let growthWeight = 8
+
     /// Starting and stopping have their own budget, so that busy groups cannot keep a user from starting another.
     private var starts = WriteBudget()
     private var saves = WriteBudget()
@@ -62,11 +66,7 @@ struct GroupWriteBudget {
     mutating func chargeSave(of dispatcher: ConsumerAddress, size: Int, users: [String], at now: MonotonicTime)
         -> Duration
     {
-        if let starter = starters[dispatcher], let fetchedSize = starter.fetchedSize {
-            starters[dispatcher] = (starter.user, nil)
-            starts.charge(size - fetchedSize, to: starter.user, at: now)
-            return .zero
-        }
+        if chargeFirstSave(of: dispatcher, size: size, at: now) { return .zero }
         guard size > WriteBudget.freeBytes, let payer = saves.leastIndebted(of: users, at: now) else { return .zero }
         saves.charge(size, to: payer, at: now)
         return saves.debt(of: payer, at: now)
@@ -74,6 +74,17 @@ struct GroupWriteBudget {
 
     /// Charges for the final save of `size` bytes, and forgets the dispatcher.
     mutating func chargeStop(of dispatcher: ConsumerAddress, size: Int, at now: MonotonicTime) {
+        chargeFirstSave(of: dispatcher, size: size, at: now)
         if let starter = starters.removeValue(forKey: dispatcher) { starts.charge(size, to: starter.user, at: now) }
+    }
+
+    /// Charges for what the start has added to the group's state. Returns false if this is not the first save.
+    @discardableResult
+    private mutating func chargeFirstSave(of dispatcher: ConsumerAddress, size: Int, at now: MonotonicTime) -> Bool {
+        guard let starter = starters[dispatcher], let fetchedSize = starter.fetchedSize else { return false }
+        starters[dispatcher] = (starter.user, nil)
+        let excess: Int = max(0, size - fetchedSize - WriteBudget.freeBytes)
+        starts.charge(WriteBudget.freeBytes + Self.growthWeight * excess, to: starter.user, at: now)
+        return true
     }
 }
