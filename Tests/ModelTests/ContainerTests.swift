@@ -82,4 +82,30 @@ struct ContainerTests {
         }
         #expect(Heads(cursor).messageCount == cursor.messageCount)
     }
+
+    @Test("a sorted list behaves like a sorted array, while it grows and while it shrinks")
+    func sortedList() throws {
+        var random = RandomSource(seed: 1)
+        var (list, array) = (SortedList<Int>(), [Int]())
+        let numbers = Array(0..<2_000)
+        // Each number is inserted when it first comes up, and removed when it comes up again.
+        for number in numbers.shuffled(using: &random) + numbers.shuffled(using: &random) {
+            let position = list.position { $0 < number }
+            let index = array.firstIndex { $0 >= number } ?? array.count
+            var following: [Int] = []
+            list.forEach(from: position) { element in
+                following.append(element)
+                return true
+            }
+            try #require(following == Array(array[index...]))
+            if list[position] == number {
+                list.remove(at: position)
+                array.remove(at: index)
+            } else {
+                list.insert(number, at: position)
+                array.insert(number, at: index)
+            }
+        }
+        #expect(list.isEmpty && array.isEmpty)
+    }
 }
