@@ -16,12 +16,10 @@ struct FeedSweeps {
     static let feedsPerRound = 8_192
     /// How many feeds of one session are handled before the next session gets its turn.
     private static let feedsPerPortion = 512
-    /// Listing and sorting this many feeds takes about as long as pausing or resuming one feed.
-    private static let listedPerFeed = 8
 
     private struct Sweep {
-        /// The topics whose feeds still have to be paused or resumed; nil until work on this sweep begins.
-        var topics: ArraySlice<TopicIndex>?
+        /// The walk through the feeds that are paused or resumed; nil until work on this sweep begins.
+        var walk: FeedWalk?
     }
 
     private var sweeps: [ConnectionID: Sweep] = [:]
@@ -52,7 +50,7 @@ struct FeedSweeps {
         if unfinished == nil { turns.append(connection) }
         if isCongested {
             congested.insert(connection)
-            if let next = unfinished?.topics?.first { interruptions[connection] = next }
+            if let next = unfinished?.walk?.next { interruptions[connection] = next }
         } else {
             congested.remove(connection)
         }
@@ -66,34 +64,29 @@ struct FeedSweeps {
     {
         while !isExhausted, let connection = turns.popFirst() {
             guard let sweep = sweeps[connection], let session = sessions.index(of: connection) else { continue }
-            let topics = sweep.topics ?? list(sessions[session].feeds.keys.sorted(), of: connection)
-            var (end, work) = (topics.startIndex, 0)
-            while end < topics.endIndex, work < Self.feedsPerPortion {
-                work += 1 + replayCost(session, topics[end])
-                end += 1
+            var walk = sweep.walk ?? beginWalk(of: connection)
+            var work = 0
+            let portion = walk.nextPortion(of: sessions[session]) { topic in
+                guard work < Self.feedsPerPortion else { return false }
+                work += 1 + replayCost(session, topic)
+                return true
             }
-            let portion = topics[..<end]
             left -= work
-            if portion.count < topics.count {
-                sweeps[connection] = Sweep(topics: topics[portion.endIndex...])
+            if !walk.isFinished {
+                sweeps[connection] = Sweep(walk: walk)
                 turns.append(connection)
             } else {
                 sweeps[connection] = nil
                 congested.remove(connection)
             }
-            return (session, portion)
+            return (session, portion[...])
         }
         return nil
     }
 
-    /// Returns a session's topics in the order in which to pause or resume them. `topics` must be sorted. If the last
-    /// catch-up was interrupted, the next one starts at the interrupted topic and wraps around.
-    private mutating func list(_ topics: [TopicIndex], of connection: ConnectionID) -> ArraySlice<TopicIndex> {
-        left -= topics.count / Self.listedPerFeed
-        guard !congested.contains(connection), let start = interruptions.removeValue(forKey: connection) else {
-            return topics[...]
-        }
-        return ArraySlice(topics.filter { $0 >= start } + topics.filter { $0 < start })
+    /// If a session's last catch-up was interrupted, the next one starts at the interrupted topic and wraps around.
+    private mutating func beginWalk(of connection: ConnectionID) -> FeedWalk {
+        FeedWalk(startingAt: congested.contains(connection) ? nil : interruptions.removeValue(forKey: connection))
     }
 
     /// Drops the sweep of a session that has closed.

@@ -38,7 +38,9 @@ package struct Session {
     var address: AddressKey = 0
     /// The number of pending consumer requests.
     private var consumerRequestCount: Int32 = 0
+    /// Add and remove feeds only with ``addFeed(_:for:)`` and ``removeFeed(for:)``, which update `feedOrder`.
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
+    var feedOrder = FeedOrder()
     /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
     /// The memory held by pending requests, in bytes. Queued reads and presence lists are counted separately.
@@ -119,6 +121,17 @@ package struct Session {
     /// The memory held by the session's pending requests, in bytes. It is limited by
     /// ``ShardSettings/ConnectionSettings/pendingBytes``.
     var pendingBytes: Int { heldBytes + reads.byteCount + presenceLists.byteCount + consumerRequestBytes }
+
+    mutating func addFeed(_ feed: consuming TopicFeed, for topic: TopicIndex) {
+        feeds.updateValue(consume feed, forKey: topic)
+        feedOrder.added(topic, to: feeds)
+    }
+
+    mutating func removeFeed(for topic: TopicIndex) -> TopicFeed? {
+        guard let feed = feeds.removeValue(forKey: topic) else { return nil }
+        feedOrder.removed(topic, remaining: feeds.count)
+        return feed
+    }
 
     /// Adds a pending request's data to ``pendingBytes``.
     mutating func hold(bytes: Int) { heldBytes += bytes }

@@ -97,6 +97,7 @@ package struct Sessions {
         var rest = Session(
             connection: old.connection, name: old.name, principal: old.principal, dialect: old.dialect, root: old.root)
         rest.feeds = old.feeds
+        rest.feedOrder = old.feedOrder
         rest.isClosed = true
         storage[Int(index.rawValue)] = rest
     }

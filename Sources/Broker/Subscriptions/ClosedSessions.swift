@@ -14,8 +14,8 @@ final class ClosedSessions {
 
     private let context: ShardContext
     private let feeds: Feeds
-    /// The closed sessions that still have feeds, oldest first, each with its remaining topics.
-    private var queue = Deque<(session: SessionIndex, topics: ArraySlice<TopicIndex>)>()
+    /// The closed sessions that still have feeds, oldest first.
+    private var queue = Deque<SessionIndex>()
 
     init(context: ShardContext, feeds: Feeds) {
         self.context = context
@@ -33,23 +33,25 @@ final class ClosedSessions {
 
     /// Removes a session whose subscriptions have ended. If it still has feeds, they are removed in later rounds.
     func remove(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        let topics = context.sessions[sessionIndex].feeds.keys.sorted()
-        guard !topics.isEmpty else { return context.sessions.remove(sessionIndex, &turn) }
+        guard context.sessions[sessionIndex].feeds.count > 0 else {
+            return context.sessions.remove(sessionIndex, &turn)
+        }
         context.sessions.closeKeepingFeeds(sessionIndex, &turn)
         if queue.isEmpty { scheduleRound(&turn) }
-        queue.append((sessionIndex, topics[...]))
+        queue.append(sessionIndex)
     }
 
     /// Removes up to `feedsPerRound` feeds (``TopicFeed``) from the closed sessions. Once a session has no feeds left,
     /// removes the session too.
     func roundIsDue(_ turn: inout Turn) {
         var left = Self.feedsPerRound
-        while left > 0, let (sessionIndex, topics) = queue.popFirst() {
-            let portion = topics.prefix(left)
+        while left > 0, let sessionIndex = queue.popFirst() {
+            var walk = FeedWalk()
+            let portion = walk.nextPortion(of: context.sessions[sessionIndex], limit: left)
             left -= portion.count
             for topic in portion { _ = feeds.stop(sessionIndex, topic, &turn) }
-            if portion.count < topics.count {
-                queue.prepend((sessionIndex, topics[portion.endIndex...]))
+            if !walk.isFinished {
+                queue.prepend(sessionIndex)
             } else {
                 turn.emit(.freeIndex(context.sessions[sessionIndex].connection))
                 context.sessions.removeClosed(sessionIndex)

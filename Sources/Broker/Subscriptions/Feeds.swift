@@ -36,7 +36,7 @@ package final class Feeds {
     /// Starts to deliver a topic's messages to a session.
     func startFeed(_ feed: consuming TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         let stage = feed.stage
-        context.sessions[sessionIndex].feeds.updateValue(consume feed, forKey: topic)
+        context.sessions[sessionIndex].addFeed(consume feed, for: topic)
         context.topics.addFollower(sessionIndex, of: topic)
         enter(stage, sessionIndex, topic, &turn)
     }
@@ -474,7 +474,7 @@ package final class Feeds {
 
     /// Removes a feed. Returns false if the session has no feed for the topic.
     func stop(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
-        guard let feed = context.sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return false }
+        guard let feed = context.sessions[sessionIndex].removeFeed(for: topic) else { return false }
         context.sessions[sessionIndex].pendingCursorEntries -= feed.excessEntryCount
         context.topics.removeFollower(sessionIndex, of: topic)
         if feed.isNoticeScheduled { turn.cancel(.cursorNotice(context.sessions[sessionIndex].connection, topic)) }

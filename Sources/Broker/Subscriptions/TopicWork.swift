@@ -57,19 +57,15 @@ package final class TopicWork {
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
-        /// The topics in the slice that match a wildcard in the tree. The slice holds the session's topics that still
-        /// have to be checked. The tree holds the wildcards that the client has unsubscribed from.
-        case among(ArraySlice<TopicIndex>, FilterTree<Void>)
+        /// The session's topics that the walk has not reached yet, if they match a wildcard in the tree. The tree holds
+        /// the wildcards that the client has unsubscribed from.
+        case among(FeedWalk, FilterTree<Void>)
     }
 
     /// The remaining work of rechecking a session's read permissions.
     package struct AccessCheck {
-        /// The topics that still have to be checked; nil until the check starts. Building this list is costly, so it is
-        /// not done when the check is requested: a client can request many checks before the first one starts.
-        var followed: ArraySlice<TopicIndex>?
-        /// The topic at which the check begins; nil to begin at the start of the list. The check wraps around, so the
-        /// topics before `start` are checked last.
-        var start: TopicIndex?
+        /// The walk through the topics that the session follows.
+        var walk = FeedWalk()
         /// Whether to also look for topics that the session could not read before, but may read now. If such a topic
         /// matches one of the session's wildcards, the session starts to receive its messages.
         var offersTopics = true
@@ -169,15 +165,16 @@ package final class TopicWork {
             // client can restart the check by changing its token. If every check began at the first topic, a client
             // could restart it so often that the last topics were never checked. The client would then keep receiving
             // messages that it may no longer read.
-            start = unfinished.followed?.first ?? unfinished.start
+            start = unfinished.walk.next
             // The new access check replaces the unfinished one. Remove the old check, so that checks do not pile up.
             if !unfinished.offersTopics { _ = jobs[existing: connection].popFirst() }
         }
-        jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(start: start, offersTopics: false)))
+        let revocation = AccessCheck(walk: FeedWalk(startingAt: start), offersTopics: false)
+        jobs[connection, default: Deque()].prepend(.checkAccess(revocation))
         if case .checkAccess(let check)? = jobs[existing: connection].last, check.offersTopics, check.last == nil {
             return
         }
-        jobs[existing: connection].append(.checkAccess(AccessCheck(followed: [])))
+        jobs[existing: connection].append(.checkAccess(AccessCheck(walk: .finished)))
     }
 
     /// Marks a session as busy. Call it before you run one of the session's jobs without queueing it.

@@ -379,15 +379,16 @@ final class TopicWorker {
             }
             leaving.topics = .matching(filter, after: portion.last)
             isDone = portion.last == nil
-        case .among(let followed, let filters):
-            let portion = followed.prefix(topicWork.topicsLeft(costing: cost))
+        case .among(var walk, let filters):
+            let limit = topicWork.topicsLeft(costing: cost)
+            let portion = walk.nextPortion(of: context.sessions[sessionIndex], limit: limit)
             topicWork.spend(portion.count, costing: cost)
             for topic in portion {
                 guard let name = context.topics[ifKnown: topic]?.name, filters.hasMatch(for: name) else { continue }
                 subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
             }
-            leaving.topics = .among(followed[portion.endIndex...], filters)
-            isDone = portion.endIndex == followed.endIndex
+            leaving.topics = .among(walk, filters)
+            isDone = walk.isFinished
         }
         guard isDone else { return .leave(leaving) }
         let connection = context.sessions[sessionIndex].connection
@@ -405,16 +406,14 @@ final class TopicWorker {
         -> TopicWork.Job?
     {
         var check = check
-        let followed = check.followed ?? followedTopics(sessionIndex, startingAt: check.start)
-        let portion = followed.prefix(topicWork.left)
+        let portion = check.walk.nextPortion(of: context.sessions[sessionIndex], limit: topicWork.left)
         topicWork.spend(portion.count)
         for topic in portion { subscriptionLifecycle.checkFeedAccess(sessionIndex, topic, &turn) }
-        check.followed = followed[portion.endIndex...]
         // Mark the session as checked, even if more access checks are queued for it. This is safe because the newest
         // check runs first, so the session has already been checked against its latest rights.
-        if portion.endIndex == followed.endIndex { topicWork.markChecked(context.sessions[sessionIndex].connection) }
+        if check.walk.isFinished { topicWork.markChecked(context.sessions[sessionIndex].connection) }
         guard check.offersTopics, !context.sessions[sessionIndex].wildcards.isEmpty else {
-            return portion.endIndex == followed.endIndex ? nil : .checkAccess(check)
+            return check.walk.isFinished ? nil : .checkAccess(check)
         }
         guard !topicWork.isExhausted else { return .checkAccess(check) }
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
@@ -429,13 +428,6 @@ final class TopicWorker {
         }
         check.last = names.last
         return names.last == nil ? nil : .checkAccess(check)
-    }
-
-    /// The topics that a session follows, in order. The list begins at `start` and wraps around to the earlier topics.
-    private func followedTopics(_ sessionIndex: SessionIndex, startingAt start: TopicIndex?) -> ArraySlice<TopicIndex> {
-        let topics: [TopicIndex] = context.sessions[sessionIndex].feeds.keys.sorted()
-        guard let start else { return topics[...] }
-        return ArraySlice(topics.filter { $0 >= start } + topics.filter { $0 < start })
     }
 
     /// Ends subscriptions. A subscription to one topic ends immediately. A wildcard can match many topics, so this
@@ -481,9 +473,9 @@ final class TopicWorker {
         // Put the wildcards in a tree, so that each topic of the session is checked only once against all of them.
         var tree = FilterTree<Void>()
         for filter in wildcards { tree[filter] = () }
-        let followed = wildcards.isEmpty ? [] : context.sessions[sessionIndex].feeds.keys.sorted()
+        let walk: FeedWalk = wildcards.isEmpty ? .finished : FeedWalk()
         return TopicWork.Leaving(
-            filters: filters, reference: reference, topics: .among(followed[...], tree), costPerTopic: cost)
+            filters: filters, reference: reference, topics: .among(walk, tree), costPerTopic: cost)
     }
 
     /// Asks the log for the subscription's start position in each of the given topics. This step is skipped if the
