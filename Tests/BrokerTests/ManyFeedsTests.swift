@@ -55,4 +55,16 @@ struct ManyFeedsTests {
         let liveCount: Int = bench.lists.values.reduce(0) { $0 + $1.count }
         #expect(liveCount == count / 5)
     }
+
+    @Test("rechecks none of them in a branch if the connection only renews its token")
+    func renewedBranch() {
+        let (bench, client) = makeBench(feeds: 100) { _ in .standard }
+        let branch = bench.branch(1, of: client)
+        bench.send(.follow("t/#"), from: branch)
+        bench.runUntilIdle()
+        let expiry = WallTime(milliseconds: bench.now.wall.milliseconds + 3_600_000)
+        bench.send(.assume(Principal(user: "alice", roles: ["user"], expiry: expiry)), from: client)
+        bench.run { $0.adopt(branch, from: client, into: &$1) }
+        #expect(!bench.hasWorkLeft)
+    }
 }

@@ -200,13 +200,18 @@ final class SessionHandler {
     /// Continues the wait for the peers to confirm instructions.
     func instructionsAreDue(_ turn: inout Turn) { instructions.advance(context, &turn) }
 
-    /// Copies the connection's principal to an additional session (a branch), and rechecks the branch's permissions.
+    /// Copies the connection's principal to an additional session (a branch). If the rights have changed, rechecks
+    /// the branch's permissions.
     func adopt(_ branch: ConnectionID, from connection: ConnectionID, _ turn: inout Turn) {
         guard let parent = context.sessions.index(of: connection), let sessionIndex = context.sessions.index(of: branch)
         else { return }
-        context.sessions.setPrincipal(context.sessions[parent].principal, of: sessionIndex)
+        let principal = context.sessions[parent].principal
+        let mayDoTheSame =
+            context.sessions[sessionIndex].isUnauthenticated == context.sessions[parent].isUnauthenticated
+            && context.sessions[sessionIndex].principal.hasRights(of: principal)
+        context.sessions.setPrincipal(principal, of: sessionIndex)
         context.sessions[sessionIndex].isUnauthenticated = context.sessions[parent].isUnauthenticated
-        checkAccess(sessionIndex, &turn)
+        if !mayDoTheSame { checkAccess(sessionIndex, &turn) }
     }
 
     /// Emits a `.verify` effect, which asks the runtime to check a client's token.

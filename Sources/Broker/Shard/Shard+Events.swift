@@ -26,8 +26,8 @@ extension Shard {
         sessionHandler.open(branch, branching: connection)
     }
 
-    /// Copies the connection's principal to an additional session (a branch), and rechecks the branch's permissions.
-    /// Call this after the connection's user has changed.
+    /// Copies the connection's principal to an additional session (a branch). If the rights have changed, rechecks
+    /// the branch's permissions. Call this after the connection has authenticated.
     package func adopt(_ branch: ConnectionID, from connection: ConnectionID, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
