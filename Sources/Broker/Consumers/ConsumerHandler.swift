@@ -223,7 +223,7 @@ final class ConsumerHandler {
                 guard consumerSender.admitMessage(in: name, to: consumer, &turn) else { continue }
                 consumer.reader.catchUp(in: name)
             }
-            if !isNew { consumer.resumePostponed() }
+            if !isNew { consumer.resumePostponed(name) }
             consumerSender.serve(consumer, &turn)
         }
     }

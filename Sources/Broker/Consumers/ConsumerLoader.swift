@@ -61,6 +61,7 @@ final class ConsumerLoader {
     ///
     /// - Returns: true if the caller can call this method again at once; false if the consumer must wait.
     func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
+        consumer.reader.unparkDue()
         guard let name = consumer.reader.nextTopic, !consumer.reader.isReading,
             consumer.window.room >= ConsumerLimits.readAhead / 2
         else { return false }

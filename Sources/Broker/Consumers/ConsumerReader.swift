@@ -6,6 +6,9 @@ import Model
 /// arrives while the window is full, the consumer falls behind in that topic. It later reads the missed messages from
 /// the log. If it is behind in several topics, it reads one page from each in turn.
 package struct ConsumerReader {
+    /// How many parked topics return to the queue in one step.
+    private static let unparkedPerStep = 16
+
     /// Why a read from the log was started.
     package enum Purpose {
         case backlog(TopicName)
@@ -33,6 +36,8 @@ package struct ConsumerReader {
     /// The topics that are not read at the moment: they wait for replication, or no member of the group can accept
     /// messages from them.
     @Indirect private var parked: ArrivalList<TopicName>?
+    /// How many topics at the front of `parked` are due to be read again (see ``unparkAll()``).
+    private var dueCount = 0
     @Indirect private var running: (id: ReadID, purpose: Purpose)?
     /// After a consumer moves to this node, some of its messages may not have been replicated here yet. The consumer
     /// waits for them until this time.
@@ -112,7 +117,7 @@ package struct ConsumerReader {
     /// Moves the cursor back to just before `delivery`, so that its message will be read again. Use this after dropping
     /// the delivery to save memory.
     ///
-    /// Reading of the topic pauses until you call ``unpark(_:)`` or ``unparkAll()``.
+    /// Reading of the topic pauses until ``unpark(_:)``, ``unparkAll()`` or ``unparkDue()`` resumes it.
     package mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
         markUnread(from: delivery)
@@ -134,8 +139,24 @@ package struct ConsumerReader {
         if parked?.remove(topic) == true { turns.append(topic) }
     }
 
+    /// Makes all parked topics due. There can be hundreds of thousands, so only the first few return to the queue now.
+    /// The others return through ``unparkDue()``.
     package mutating func unparkAll() {
-        for topic in parked.take() ?? ArrivalList() { turns.append(topic) }
+        dueCount = parkedCount
+        unparkDue()
+    }
+
+    /// Moves a few of the due topics to the queue. Call this before each read.
+    ///
+    /// If due topics have left the list in other ways, as many of the later topics return early. That is harmless,
+    /// because they are parked again.
+    package mutating func unparkDue() {
+        for _ in 0..<min(dueCount, Self.unparkedPerStep) {
+            guard let topic = parked?.first else { return dueCount = 0 }
+            parked.remove(topic)
+            turns.append(topic)
+            dueCount -= 1
+        }
     }
 
     /// Finishes catching up in a topic, provided that the rest of the backlog is in memory.

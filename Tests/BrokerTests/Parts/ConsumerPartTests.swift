@@ -100,6 +100,28 @@ struct ConsumerReaderTests {
         #expect(reader.nextTopic == topic("a"))
     }
 
+    @Test("returns many parked topics to the queue in portions, and each of them once")
+    mutating func unparking() {
+        let names = (0..<100).map { topic("t/\($0)") }
+        for name in names {
+            reader.catchUp(in: name)
+            reader.park(name)
+        }
+        reader.unparkAll()
+        var portions: [[TopicName]] = []
+        while reader.nextTopic != nil, portions.count <= names.count {
+            var portion: [TopicName] = []
+            while let name = reader.nextTopic {
+                portion.append(name)
+                reader.park(name)
+            }
+            portions.append(portion)
+            reader.unparkDue()
+        }
+        let all = Array(portions.joined())
+        #expect(portions.count > 1 && all == names)
+    }
+
     @Test("reads a message again after a rewind, and ignores the read that was running")
     mutating func rewinding() {
         var cursor = Cursor()
