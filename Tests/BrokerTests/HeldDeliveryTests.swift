@@ -95,4 +95,14 @@ extension GroupTests {
         bench.close(member.client)
         #expect(declineCount(bench) == 1)
     }
+
+    @Test("do not look at the waiting deliveries when another connection closes")
+    func heldDeliveriesOfOthers() {
+        let (bench, member, peer) = missingChange(to: .standard)
+        let (first, second) = (bench.open(1), bench.open(2))
+        let few = bench.instructions { bench.close(first) }
+        for offset: UInt64 in 1...4_000 { receiveWork(offset, from: peer, bench, member) }
+        guard let few, let many = bench.instructions({ bench.close(second) }) else { return }
+        #expect(many - few < 4_000 && declineCount(bench) == 0)
+    }
 }

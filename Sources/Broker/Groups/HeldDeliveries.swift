@@ -42,10 +42,15 @@ package struct HeldDeliveries {
     /// The waiting deliveries, oldest first.
     private var entries: [Entry] = []
     private var bytes = 0
+    /// The connections that the waiting deliveries of queue groups are meant for.
+    private var workers: Set<ConnectionID> = []
     /// The nodes (as id and epoch) on which the waiting messages were published.
     package private(set) var origins: Set<Origin> = []
 
     package init() {}
+
+    /// Whether a queue group's delivery waits for this connection.
+    func hasWork(for connection: ConnectionID) -> Bool { workers.contains(connection) }
 
     package var isEmpty: Bool { entries.isEmpty }
 
@@ -58,11 +63,12 @@ package struct HeldDeliveries {
         entries.append(entry)
         bytes += entry.delivery.record.payloadCount
         origins.insert(entry.delivery.record.origin)
+        if case .queueGroup(let work) = entry.delivery { workers.insert(work.connection) }
     }
 
     /// Removes and returns the deliveries that match, in the order of arrival.
     package mutating func remove(where matches: (Entry) -> Bool) -> [Delivery] {
-        guard !isEmpty else { return [] }
+        guard entries.contains(where: matches) else { return [] }
         let all = entries
         self = HeldDeliveries()
         var removed: [Delivery] = []
