@@ -188,10 +188,10 @@ package struct ControlPlane {
     private mutating func applyDepartures(in turn: inout ReplicationTurn, into effects: inout [Effect]) {
         guard let due = departuresAt, due <= turn.now else { return }
         departuresAt = nil
-        let registry = turn.ledger.registry
-        let others = Set(registry.departed.keys).subtracting([membership.local.id])
+        let roster = turn.ledger.roster
+        let others = Set(roster.departed.keys).subtracting([membership.local.id])
         replication.depart(others, in: &turn)
-        let isOwn = registry.departed[membership.local.id] != nil && !isLeaving
+        let isOwn = roster.departed[membership.local.id] != nil && !isLeaving
         effects.append(.removeMembers(isOwn ? others.union([membership.local.id]) : others))
     }
 

@@ -38,6 +38,9 @@ package protocol ReplicaLedger: AnyObject {
     /// The current registry: the replicated metadata of the cluster.
     var registry: Registry { get }
 
+    /// The current members, without a copy of the registry.
+    var roster: Roster { get }
+
     /// The registry's entry for one topic name; nil if no topic has had this name.
     func topicEntry(_ name: TopicName) -> TopicEntry?
 
@@ -53,6 +56,10 @@ package protocol ReplicaLedger: AnyObject {
 extension ReplicaLedger {
     /// By default, there is no limit on undelivered records, so there is always room.
     package var hasRoom: Bool { true }
+
+    /// Reads the members from `registry`. A type that shares its registry with other threads must provide its own
+    /// implementation.
+    package var roster: Roster { Roster(registry) }
 
     /// Looks up the topic in `registry`. A type that shares its registry with other threads must provide its own
     /// implementation.

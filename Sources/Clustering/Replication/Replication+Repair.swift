@@ -106,10 +106,10 @@ extension Replication {
     /// All other nodes that may have records: the cluster members, plus every node that wrote a known record. The
     /// member list alone may be incomplete, because it is stored in the damaged log.
     private func possibleHolders(_ ledger: any ReplicaLedger) -> [NodeID] {
-        let registry = ledger.registry
-        var holders = Set(registry.members.keys).union(ledger.vector.entries.map(\.origin.node))
+        let roster = ledger.roster
+        var holders = Set(roster.members.keys).union(ledger.vector.entries.map(\.origin.node))
         holders.remove(own.node)
-        return holders.filter { registry.departed[$0] == nil }.sorted()
+        return holders.filter { roster.departed[$0] == nil }.sorted()
     }
 
     /// Whether a peer is reachable and supports repair requests.

@@ -323,13 +323,13 @@ package struct Replication {
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         if turn.now - lastAdvance >= settings.silenceLimit { lastResume = turn.now }
         lastAdvance = turn.now
-        let registry = turn.ledger.registry
-        replicated.update(from: registry)
+        let roster = turn.ledger.roster
+        replicated.update(from: roster)
         noteSilentLanes(in: &turn)
         let released = presence.advance(topics: turn.ledger.topicEntry)
         report(released, in: &turn)
         let digest = digest(at: turn.now)
-        updateEndedRuns(digest, registry, at: turn.now)
+        updateEndedRuns(digest, roster, at: turn.now)
         // Peers compare their hashes (`digest`) to see whether they have the same records. The hash covers only records
         // that are synced to disk. If the disk is stalled, this node may have unsynced records, so a matching hash
         // would mislead the peer. In that case, invert the hash to force a mismatch.
@@ -378,9 +378,9 @@ package struct Replication {
         }
     }
 
-    private mutating func updateEndedRuns(_ digest: UInt64, _ registry: Registry, at now: MonotonicTime) {
+    private mutating func updateEndedRuns(_ digest: UInt64, _ roster: Roster, at now: MonotonicTime) {
         let peers = lanes.filter { $0.isReachable && !$0.isSilent && !replicated.removed.contains($0.peer) }
-        let members = Set(registry.members.keys).subtracting([own.node])
+        let members = Set(roster.members.keys).subtracting([own.node])
         let hasNews = endedRuns.compare(
             digest,
             with: peers.map {

@@ -146,15 +146,15 @@ extension Engine: NodeServices {
 
     package func clusterStatus() async -> ClusterStatus {
         do {
-            let (identity, registry) = (identity, ledger.read { $0.registry })
+            let (identity, roster) = (identity, ledger.read { Roster($0.registry) })
             return try await control.inspect { plane, now in
                 let vector = plane.replication.durableVector
                 let met = plane.members.map {
                     ClusterStatus.Member(
                         $0, lane: plane.replication.lag(of: $0.id, at: now), own: identity.id,
-                        hasDeparted: registry.departed[$0.id] != nil)
+                        hasDeparted: roster.departed[$0.id] != nil)
                 }
-                let absent = registry.members.filter { member in !met.contains { $0.id == member.key } }
+                let absent = roster.members.filter { member in !met.contains { $0.id == member.key } }
                     .map { ClusterStatus.Member(absent: $0.key, name: $0.value.name) }
                 return ClusterStatus(
                     identity: identity, members: (met + absent).sorted { ($0.name, $0.id) < ($1.name, $1.id) },

@@ -535,6 +535,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     package var registry: Registry { shared.read { $0.registry } }
 
+    package var roster: Roster { shared.read { Roster($0.registry) } }
+
     package func topicEntry(_ name: TopicName) -> TopicEntry? { shared.read { $0.registry.entry(name) } }
 
     package func highWatermark(of memoryPartition: MemoryPartition) -> UInt64? {

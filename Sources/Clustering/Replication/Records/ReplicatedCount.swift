@@ -25,10 +25,10 @@ package struct ReplicatedCount {
     /// How many peers form a majority together with this node.
     var peersNeeded: Int { min(replicas, max(members, minimumMembers)) / 2 }
 
-    /// Reads the number of members and the removed nodes from the registry.
-    package mutating func update(from registry: Registry) {
-        members = max(1, registry.members.count)
-        if registry.departed.count != removed.count { removed = Set(registry.departed.keys) }
+    /// Reads the number of members and the removed nodes.
+    package mutating func update(from roster: Roster) {
+        members = max(1, roster.members.count)
+        if roster.departed.count != removed.count { removed = Set(roster.departed.keys) }
     }
 
     /// Updates ``through``. Both parameters use this node's local sequence numbers.
