@@ -325,6 +325,7 @@ package struct Replication {
         lastAdvance = turn.now
         let roster = turn.ledger.roster
         replicated.update(from: roster)
+        publishedTopics.sortNext(settings.interestScanTopics)
         noteSilentLanes(in: &turn)
         let released = presence.advance(topics: turn.ledger.topicEntry)
         report(released, in: &turn)

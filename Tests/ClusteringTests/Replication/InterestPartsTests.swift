@@ -120,6 +120,38 @@ struct InterestUpdatesTests {
         #expect(interest.version == 1)
     }
 
+    @Test("find each topic of overlapping wildcards once, also if it is not sorted yet", arguments: UInt64(1)...40)
+    mutating func ranges(seed: UInt64) throws {
+        var random = RandomSource(seed: seed)
+        settings.interestScanTopics = 3
+        let levels = ["a", "a-", "a0", "b"]
+        let pairs: [String] = levels.flatMap { first in levels.map { "\(first)/\($0)" } }
+        let triples: [String] = pairs.map { $0 + "/b" }
+        let names: [String] = (levels + pairs + triples).shuffled(using: &random)
+        let ledger = BenchLedger(node: 1)
+        for name in names.prefix(12) {
+            _ = ledger.sequencer.create(
+                try TopicName(name), kind: .stream, durability: .memory, owner: "", groups: [],
+                settings: TopicSettings(), at: ledger.wall, into: &ledger.batch)
+        }
+        topics = PublishedTopics(allIn: ledger.registry)
+        for name in names.dropFirst(12) { try topics.publish(to: name) }
+        topics.sortNext(Int.random(in: 0...20, using: &random))
+        let deleted = names.shuffled(using: &random).prefix(Int.random(in: 0...24, using: &random))
+        for name in deleted { try topics.delete(name) }
+        let wildcards: [String] = (levels + pairs).flatMap { [$0 + "/#", $0 + "/+"] }
+        let added = Array(wildcards.shuffled(using: &random).prefix(8))
+        try applyChange(base: 0, version: 1, add: added)
+        var found = advance()
+        while found == nil { found = advance(at: updates.nextDeadline) }
+        let filters = try added.map { try TopicFilter($0) }
+        let expected: [String] = try names.filter { text in
+            let name = try TopicName(text)
+            return !deleted.contains(text) && filters.contains { $0.matches(name) }
+        }
+        #expect(found?.sorted() == expected.sorted())
+    }
+
     @Test("need many steps if many have piled up", arguments: [true, false])
     mutating func backlog(isRemoval: Bool) throws {
         settings.interestScanTopics = 10

@@ -84,7 +84,7 @@ struct InterestScanTests {
     @Test("needs only one more scan for all wildcards that arrive during a scan")
     func merging() throws {
         var bench = try makeBench()
-        for id in 1...100 as ClosedRange<UInt64> { try subscribe("z\(id)/#", id: id, &bench) }
+        for id in 1...100 as ClosedRange<UInt64> { try subscribe("+/z\(id)", id: id, &bench) }
         run(slices: 1...2, &bench)
         #expect(bench.right.confirmed == [1])
         // Two scans of 25 topics and the 99 merged filters take 15 slices, counted from 0.
@@ -104,6 +104,19 @@ struct InterestScanTests {
         #expect(bench.right.confirmed == [1])
         let offset = try lastOffset("a/24", bench)
         #expect(offset == 1)
+    }
+
+    @Test("does not scan the topics that are outside the first levels of a wildcard")
+    func range() throws {
+        var bench = try makeBench()
+        for name in ["b", "b/1", "b-1"] {
+            try create(name, &bench)
+            try publish(name, &bench)
+        }
+        try subscribe("b/#", id: 1, &bench)
+        #expect(bench.right.confirmed == [1])
+        let offsets = try ["b", "b/1"].map { try lastOffset($0, bench) }
+        #expect(offsets == [1, 1])
     }
 
     @Test("needs no scan for a filter without wildcards")

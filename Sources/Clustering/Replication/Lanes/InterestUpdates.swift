@@ -3,9 +3,10 @@ import Model
 /// The changes to a peer's subscription filters that this node has received but not applied yet.
 ///
 /// When the peer adds a filter, this node must tell the peer the latest offset of each matching memory topic. If the
-/// filter has a wildcard, this node finds the matching topics by scanning all memory topics. The scan runs in small
-/// steps, so that it does not block other work. Changes that arrive during a scan are merged, and wait for the next
-/// scan. A merged change can hold all of the peer's filters, so a large one is also applied in small steps.
+/// filter has a wildcard, this node scans the memory topics that could match: those under `a/b` for `a/b/+`, and all of
+/// them for `+/b`. The scan runs in small steps, so that it does not block other work. Changes that arrive during a
+/// scan are merged, and wait for the next scan. A merged change can hold all of the peer's filters, so a large one is
+/// also applied in small steps.
 ///
 /// A change takes effect only when its scan is complete. To the peer, the wait looks like an ordinary network delay.
 package struct InterestUpdates {
@@ -37,9 +38,14 @@ package struct InterestUpdates {
         private var nextFilter: Set<TopicFilter>.Index
         /// The added filters that are staged so far.
         private var filters = FilterTree<Void>()
-        /// The number of the last topic that needs no more comparing with the filters. A new wildcard resets it to 0.
-        /// Without one, the search covers only the topics that are newer than the scan.
+        /// The topics up to this number are compared with the filters only if they lie in one of the `ranges`. All
+        /// later ones are compared. A filter that starts with a wildcard resets the number to 0.
         private var position: UInt64
+        /// The ranges of names that remain to be searched for the added wildcards, sorted by their start.
+        private var ranges = SortedList<(start: TopicName.Position, end: TopicName.Position)>()
+        private var rangeCount = 0
+        /// The last name that was found in a range. Ranges can overlap, so each one continues after this name.
+        private var lastInRange: TopicName?
         /// The topics that were found by their exact names, and not by the search. The values are the topics' numbers,
         /// which are much faster to sort than long names; 0 if the topic was not looked up.
         private var named: [TopicName: UInt64] = [:]
@@ -77,25 +83,57 @@ package struct InterestUpdates {
                     // is cheap to compare.
                     let topic = isLarge || !name.isComposed ? topics.entry(of: name) : (number: 0, name: name)
                     if let topic, !interest.wants(topic.name) { named[topic.name] = topic.number }
+                } else if let parent = filter.literalParent, rangeCount < topics.count {
+                    // The filter "a/#" also matches "a", which is not in its range.
+                    if let topic = topics.entry(of: parent), filter.matches(topic.name), !interest.wants(topic.name) {
+                        named[topic.name] = topic.number
+                    }
+                    addRange(below: parent)
+                    position = min(position, topics.sortedThrough)
                 } else {
+                    // The filter has no range, or there are so many ranges that checking all topics is faster.
                     position = 0
                 }
             }
             return true
         }
 
+        private mutating func addRange(below parent: TopicName) {
+            let range = TopicName.Position(parent).descendants
+            let place = ranges.position { $0.start.precedes(range.start) }
+            ranges.insert(range, at: place)
+            rangeCount += 1
+        }
+
         /// Compares the remaining topics with the added filters. Returns false if the allowance ran out first.
         mutating func search(_ topics: PublishedTopics, for interest: inout PeerInterest, allowance: inout Int) -> Bool
         {
+            if position == 0 { ranges = SortedList() }
+            while let range = ranges[ranges.start] {
+                guard allowance > 0 else { return false }
+                allowance -= 1
+                guard let topic = topics.first(from: range.start, after: lastInRange), topic.name.precedes(range.end)
+                else {
+                    let first = ranges.start
+                    ranges.remove(at: first)
+                    continue
+                }
+                lastInRange = topic.name
+                if topic.number <= position { compare(topic.name, for: &interest) }
+            }
             while let topic = topics.next(after: position) {
                 guard allowance > 0 else { return false }
                 allowance -= 1
                 position = topic.number
-                guard filters.hasMatch(for: topic.name), !interest.wants(topic.name) else { continue }
-                named[topic.name] = nil
-                searched.append(topic.name)
+                compare(topic.name, for: &interest)
             }
             return true
+        }
+
+        private mutating func compare(_ name: TopicName, for interest: inout PeerInterest) {
+            guard filters.hasMatch(for: name), !interest.wants(name) else { return }
+            named[name] = nil
+            searched.append(name)
         }
 
         func commit(to interest: inout PeerInterest) {

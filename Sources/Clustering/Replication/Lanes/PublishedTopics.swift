@@ -12,13 +12,20 @@ package struct PublishedTopics {
     private var entries: [(number: UInt64, name: TopicName?)] = []
     /// Finds a topic in `entries` by its name.
     private var positions = HashIndex()
+    /// The indexes in `entries` of the topics up to `sortedThrough`, in the order of their names.
+    private var byName = SortedList<UInt32>()
     private(set) var lastNumber: UInt64 = 0
+    /// ``first(from:after:)`` finds the topics up to this number. It is below `lastNumber` only on a node that started
+    /// alone, because sorting all its topics at once could take seconds.
+    private(set) var sortedThrough: UInt64 = 0
+
+    var count: Int { positions.count }
 
     package init() {}
 
     /// Lists all memory topics of a registry, for a process that has not tracked which of them it has published to.
-    init(allIn registry: Registry) {
-        for entry in registry.entries where entry.live?.durability == .memory { insert(entry.name) }
+    package init(allIn registry: Registry) {
+        for entry in registry.entries where entry.live?.durability == .memory { append(entry.name) }
     }
 
     /// If `record` is this process's first message in a memory topic, adds that topic to the list.
@@ -40,13 +47,29 @@ package struct PublishedTopics {
     /// Returns the first topic whose number is higher than `number`; nil if there is none. Pass 0 to start at the
     /// beginning.
     package func next(after number: UInt64) -> (number: UInt64, name: TopicName)? {
-        var (low, high) = (0, entries.count)
-        while low < high {
-            let middle = (low + high) / 2
-            if entries[middle].number <= number { low = middle + 1 } else { high = middle }
+        index(after: number).map(topic(at:))
+    }
+
+    /// Returns the first topic by name that is not before `start`, and that follows `last` if that is given.
+    func first(from start: TopicName.Position, after last: TopicName?) -> (number: UInt64, name: TopicName)? {
+        let position = byName.position { index in
+            let name = topic(at: Int(index)).name
+            return name.precedes(start) || last.map { name <= $0 } ?? false
         }
-        for case (let number, let name?) in entries[low...] { return (number, name) }
-        return nil
+        return byName[position].map { topic(at: Int($0)) }
+    }
+
+    /// Sorts up to `limit` more topics, so that they can be searched by name.
+    package mutating func sortNext(_ limit: Int) {
+        for _ in 0..<limit {
+            guard sortedThrough < lastNumber, let index = index(after: sortedThrough) else {
+                return sortedThrough = lastNumber
+            }
+            let (number, name) = topic(at: index)
+            let position = sortedPosition(of: name)
+            byName.insert(UInt32(index), at: position)
+            sortedThrough = number
+        }
     }
 
     /// Returns a topic's number, and its name as it is spelled in this list; nil if the topic is not in the list.
@@ -59,8 +82,32 @@ package struct PublishedTopics {
         positions.position(hash: name.shortHash) { entries[$0].name == name }
     }
 
+    /// The index of the first topic whose number is higher than `number`.
+    private func index(after number: UInt64) -> Int? {
+        var (low, high) = (0, entries.count)
+        while low < high {
+            let middle = (low + high) / 2
+            if entries[middle].number <= number { low = middle + 1 } else { high = middle }
+        }
+        return entries[low...].firstIndex { $0.name != nil }
+    }
+
+    /// The topic at an index of `entries`. It must not have been deleted.
+    private func topic(at index: Int) -> (number: UInt64, name: TopicName) {
+        (entries[index].number, entries[index].name!)
+    }
+
+    private func sortedPosition(of name: TopicName) -> SortedList<UInt32>.Position {
+        byName.position { topic(at: Int($0)).name < name }
+    }
+
     private mutating func insert(_ name: TopicName) {
         guard position(of: name) == nil else { return }
+        append(name)
+        sortNext(1)
+    }
+
+    private mutating func append(_ name: TopicName) {
         lastNumber += 1
         positions.insert(entries.count, hash: name.shortHash)
         entries.append((number: lastNumber, name: name))
@@ -69,8 +116,22 @@ package struct PublishedTopics {
     private mutating func remove(_ name: TopicName) {
         guard let removed = position(of: name) else { return }
         positions.remove(removed, hash: name.shortHash)
+        if entries[removed].number <= sortedThrough {
+            let position = sortedPosition(of: name)
+            byName.remove(at: position)
+        }
         entries[removed].name = nil
-        guard entries.count > 2 * positions.count else { return }
+        if entries.count > 2 * positions.count { compact() }
+    }
+
+    /// Removes the entries of deleted topics.
+    private mutating func compact() {
+        var keptCount: UInt32 = 0
+        let newIndexes: [UInt32] = entries.map { entry in
+            defer { if entry.name != nil { keptCount += 1 } }
+            return keptCount
+        }
+        byName.replaceAll { newIndexes[Int($0)] }
         entries.removeAll { $0.name == nil }
         positions = HashIndex()
         for index in entries.indices { positions.insert(index, hash: entries[index].name!.shortHash) }
