@@ -40,21 +40,28 @@ def pusher_channels(node):
 
 
 def assert_survives(node, attack):
-    """Opens connections that each hold about 1 MB, until the node has closed 20 of them."""
+    """Opens connections that each hold about 1 MB, until the node has closed 20 and its memory guard has acted."""
+
+    def connect():
+        client, data = attack(node)
+        stack.enter_context(client)
+        with contextlib.suppress(OSError):  # the node may close this connection already
+            client.sendall(data)
+
+    def provoke_guard():
+        connect()
+        return "closes the connections that use the most memory" in node.log.read_text()
+
     with Bystanders(node, growth=1 << 40), contextlib.ExitStack() as stack:
         for _ in range(100):
-            client, data = attack(node)
-            stack.enter_context(client)
-            with contextlib.suppress(OSError):  # the node may close this connection already
-                client.sendall(data)
+            connect()
             if evicted(node) >= 20:
                 break
         eventually("the node has closed connections", lambda: evicted(node) >= 20)
+        # During a fast burst, the event loops can free the memory before the guard's next check. So keep attacking.
+        eventually("the memory guard has acted", provoke_guard)
         # Resident memory includes the program's code, and free parts of the heap.
         eventually("the node has freed their memory", lambda: memory(node, "VmRSS") < MEMORY + 64 * MEBIBYTE)
-        # The event loops can close connections before the memory guard does.
-        warning = "closes the connections that use the most memory"
-        eventually("the memory guard has acted", lambda: warning in node.log.read_text())
 
 
 @pytest.mark.parametrize("attack", [unfinished_message, unfinished_request, pusher_channels])
