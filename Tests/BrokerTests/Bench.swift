@@ -174,11 +174,17 @@ final class Bench {
     /// Answers reads, confirms interests and runs turns until the shard has no more work.
     func runUntilIdle() {
         var rounds = 0
-        while !reads.isEmpty || !interests.isEmpty || hasWorkLeft {
+        while workOnce() {
             rounds += 1
             precondition(rounds < 100_000, "the shard never stops asking")
-            if !interests.isEmpty { confirm() } else if !reads.isEmpty { answerRead() } else { turn() }
         }
+    }
+
+    /// Confirms one interest, answers one read or runs one turn. Returns false if the shard has no more work.
+    func workOnce() -> Bool {
+        guard !reads.isEmpty || !interests.isEmpty || hasWorkLeft else { return false }
+        if !interests.isEmpty { confirm() } else if !reads.isEmpty { answerRead() } else { turn() }
+        return true
     }
 
     /// The time between two turns of a loop that still has work.

@@ -175,8 +175,9 @@ final class SubscriptionLifecycle {
 
     /// Starts to deliver a topic that matches one of a session's wildcards.
     ///
-    /// For a new topic, delivery starts at the client's `since` cursor. Without a cursor, it starts at the beginning.
-    /// For an existing topic that the session has just been allowed to read, only future messages are delivered.
+    /// If a matching subscription is still being set up, an existing topic starts where that subscription asks.
+    /// Otherwise, delivery starts at the client's `since` cursor for the topic. Without a cursor, a new topic starts at
+    /// the beginning, and an existing one delivers only future messages.
     ///
     /// - Parameters:
     ///   - filters: the session's wildcards that match the topic, in any order.
@@ -192,7 +193,11 @@ final class SubscriptionLifecycle {
         let heads = context.topics[topic].heads
         let isHeld = topicWork.gather(topic, named: name, for: connection)
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
-        if isNew, startCursor != nil || !heads.offsets.isEmpty {
+        // The search of that subscription skips a topic that is already gathered, so set the start position here.
+        if isHeld, !isNew, let task = topicWork[activationOf: connection]?.task, let page = page(of: task, topic) {
+            return feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
+        }
+        if startCursor != nil || (isNew && !heads.offsets.isEmpty) {
             var start = startCursor ?? Cursor()
             // For a table, the cursor must not be ahead of this node's latest offsets. Suppose that the client got
             // version 2 of a row from another node. This node may still send version 1, which overwrites the client's

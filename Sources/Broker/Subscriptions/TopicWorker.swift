@@ -270,11 +270,14 @@ final class TopicWorker {
         let isStarted = feeds.isStarted(byCommandOf: task, sessionIndex, topic)
         // The part that has started the feed also reports its cursor.
         if isStarted, task.isPart { return }
-        guard topicWork[existingActivationOf: task.connection].gather(topic), !isStarted else { return }
-        if let page = subscriptionLifecycle.page(of: task, topic) {
+        guard topicWork[existingActivationOf: task.connection].gather(topic) else { return }
+        if !isStarted, let page = subscriptionLifecycle.page(of: task, topic) {
             feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if context.sessions[sessionIndex].feeds[topic] == nil {
             feeds.holdReader(sessionIndex, topic, &turn)
+        } else {
+            // This feed is not held back, so it needs the new conditions before the client gets the reply.
+            subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
         }
     }
 
@@ -350,9 +353,7 @@ final class TopicWorker {
     /// Starts to deliver one topic's messages to a wildcard subscription. Call this only after the node has replied to
     /// the subscribe request.
     private func release(_ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        guard feeds.reader(sessionIndex, topic)?.isHeld == true else {
-            return subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
-        }
+        guard feeds.reader(sessionIndex, topic)?.isHeld == true else { return }
         feeds.edit(sessionIndex, topic) { $0.isHeld = false }
         if let page = task.resolvedPage(of: context.topics[topic].definition) {
             catchUp.continueReading(from: page, sessionIndex, topic, &turn)
