@@ -154,6 +154,34 @@ def test_an_unacknowledged_message_of_a_memory_topic_comes_again(three, connect_
     assert not first["redelivered"] and second == first | {"redelivered": True}
 
 
+@pytest.mark.parametrize("suffix", ["", "/#"])
+def test_a_resumed_consumer_is_told_what_it_missed_in_a_memory_topic(three, connect_client, consumer, topic, suffix):
+    publisher = connect_client(three[0])
+    create(three, publisher, topic, durability="memory")
+    first = consumer(three[1], expiry=600_000)
+    first.consume(topic + suffix)
+    first.ask("close-consumer")
+    # The third node has no subscriber, so it gets none of these messages.
+    for number in range(5):
+        publisher.publish(topic, number)
+    resumed = consumer(three[2], expiry=600_000)
+    assert resumed.opened["resumed"]
+    missing = set(range(1, 6))
+    while missing:
+        frame = resumed.event()
+        missing -= set(range(frame["from"], frame["to"] + 1)) if frame["type"] == "gap" else {frame["offset"]}
+
+
+def test_a_new_consumer_gets_no_gap_for_earlier_messages_of_a_memory_topic(three, connect_client, consumer, topic):
+    publisher = connect_client(three[0])
+    create(three, publisher, topic, durability="memory")
+    publisher.publish(topic, "early")
+    client = consumer(three[1], expiry=600_000)
+    client.consume(topic)
+    publisher.publish(topic, "late")
+    assert client.event().get("data") in ("early", "late")
+
+
 def test_a_will_is_published_unless_the_consumer_closes_or_returns(three, connect_client, consumer, topic):
     watcher = connect_client(three[0])
     create(three, watcher, topic)

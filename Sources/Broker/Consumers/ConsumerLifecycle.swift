@@ -380,6 +380,7 @@ final class ConsumerLifecycle {
             consumer.steps.append(.awaitAdmission(id, until: turn.now.monotonic + ConsumerLimits.admissionWait))
         } else {
             if consumer.isDurable { consumer.steps.append(.scan(id.filter, .start)) }
+            if consumer.subscriptions.holdsInterest(id.filter) { consumer.subscriptions.markUnconfirmed(id.filter) }
             consumer.steps.append(.awaitInterest(id.filter, registration.announcement))
         }
         return true
@@ -456,6 +457,7 @@ final class ConsumerLifecycle {
                 guard consumer.subscriptions.holdsInterest(filter) else { break }
                 let isPending: Bool = announcement.map { context.subscriptions.isPending($0) } ?? false
                 if isPending || !context.subscriptions.isForwarded(filter) { return consumer.steps.prepend(step) }
+                consumer.subscriptions.markConfirmed(filter)
             case .awaitAdmission(let id, let deadline):
                 guard consumer.subscriptions.isStarting(id) else { break }
                 guard deadline <= turn.now.monotonic else {

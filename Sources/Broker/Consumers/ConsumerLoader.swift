@@ -244,6 +244,19 @@ final class ConsumerLoader {
         consumer.notify(.gap(topic, gap), &turn)
     }
 
+    /// Reports the part of a gap in the live stream that a consumer has not read, up to the offset `last`.
+    ///
+    /// A new subscription is not told before it is confirmed. Such a gap covers the messages of a memory topic that
+    /// were published before the other nodes began to forward it.
+    func reportLive(_ gap: Gap, through last: UInt64, in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) {
+        let read: UInt64 = max(gap.from - 1, consumer.reader.cursors[topic]?[gap.partition] ?? 0)
+        guard read < last, !consumer.key.isGroup else { return }
+        let matches = consumer.subscriptions.matching(topic)
+        guard matches.contains(where: { consumer.subscriptions.isConfirmed($0.id.filter) }) else { return }
+        let unread = Gap(partition: gap.partition, from: read + 1, to: last, reason: gap.reason)
+        report(unread, in: topic, to: consumer, &turn)
+    }
+
     /// Whether this topic would block a group that consumes several topics. That happens when some members of the group
     /// are ready for a message, but none of those members is allowed to consume this topic.
     func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {

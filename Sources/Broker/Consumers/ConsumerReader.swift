@@ -170,7 +170,9 @@ package struct ConsumerReader {
             let allowedAfter = max(backlog.bufferedAfter, rightsChangedAfter)
             guard backlog.isBuffered(in: topics[topic]),
                 let recent = topics[topic].recent.after(backlog.after, allowedAfter: allowedAfter),
-                recent.count <= ConsumerLimits.readAhead
+                recent.count <= ConsumerLimits.readAhead,
+                // Only a read of the log reports the gap that such an item stands for.
+                !recent.contains(where: \.isLost)
             else { return nil }
             rest = recent.filter { item in
                 item.record.message.map { $0.offset > cursor[item.record.partition(of: $0)] } ?? false

@@ -287,8 +287,11 @@ final class ConsumerSender {
 
     /// Offers a topic's latest message to the topic's consumers. Skips the consumers that are behind or lack read
     /// permission. Returns the number of remaining consumers.
+    ///
+    /// - Parameter gap: the offsets that are missing before the message, including its own if the message is lost.
     func offerToConsumers(
-        _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ lag: DeliveryLag, _ turn: inout Turn
+        _ item: Sequenced, _ message: Message, after gap: Gap?, _ topic: TopicIndex, _ lag: DeliveryLag,
+        _ turn: inout Turn
     ) -> Int {
         let (name, partition) = (message.topic, item.record.partition(of: message))
         if !context.topics.withoutLiveConsumers.isEmpty, let conditions = context.topics.withoutLiveConsumers[name],
@@ -326,9 +329,12 @@ final class ConsumerSender {
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
             } else if isReadable, !isPostponed, consumer.window.room > 0 {
+                if let gap { loader.reportLive(gap, through: gap.to, in: name, to: consumer, &turn) }
                 consumer.reader.advance(to: context.topics[topic].delivered, in: name)
                 loader.append(item, to: consumer, &turn)
             } else {
+                // The read of the log starts at this message, and reports it if it is lost.
+                if let gap { loader.reportLive(gap, through: message.offset - 1, in: name, to: consumer, &turn) }
                 consumer.reader.fallBehind(before: item, message, heads: context.topics[topic].heads)
                 if isPostponed {
                     context.counters[.postponements] += 1

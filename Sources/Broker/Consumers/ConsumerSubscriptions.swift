@@ -8,6 +8,8 @@ struct ConsumerSubscriptions {
     private var wildcards = SessionWildcards()
     /// Subscriptions whose starting position is not known yet. They are left out when the consumer is saved.
     private var starting: Set<ID> = []
+    /// The filters of new subscriptions that the other nodes have yet to confirm.
+    private var unconfirmed: Set<TopicFilter> = []
     /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
     /// The filters whose messages this consumer has requested from other nodes. A node does not forward the messages of
@@ -108,6 +110,7 @@ struct ConsumerSubscriptions {
         account(for: removed, times: -1)
         if id.group == nil, id.filter.exact == nil { wildcards.remove(id.filter) }
         starting.remove(id)
+        if id.group == nil { markConfirmed(id.filter) }
         return (id.group == nil && interests.remove(id.filter) != nil, memberships.removeValue(forKey: id))
     }
 
@@ -139,6 +142,15 @@ struct ConsumerSubscriptions {
     func isStarting(_ id: ID) -> Bool { starting.contains(id) }
 
     mutating func markStarted(_ id: ID) { starting.remove(id) }
+
+    func isConfirmed(_ filter: TopicFilter) -> Bool { !unconfirmed.contains(filter) }
+
+    mutating func markUnconfirmed(_ filter: TopicFilter) { unconfirmed.insert(filter) }
+
+    mutating func markConfirmed(_ filter: TopicFilter) {
+        // An emptied set would keep its memory.
+        if unconfirmed.remove(filter) != nil, unconfirmed.isEmpty { unconfirmed = [] }
+    }
 
     mutating func noteFailure(_ refusal: Refusal, of id: ID) { failures[id] = refusal }
 

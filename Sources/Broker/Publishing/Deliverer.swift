@@ -170,9 +170,11 @@ final class Deliverer: RecordDeliverer {
             retained.retainedChanged(message, at: item.sequence)
         }
         if message.excludedSession != nil { feeds.unlistSession(excludedBy: message, from: topic, &turn) }
+        var reportedGap: Gap?
         if lost > head {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: feeds.jumpReason(topic))
             feeds.skipMissingOffsets(gap, topic, &turn)
+            if feeds.liveGapReason(topic) != nil { reportedGap = gap }
         }
         context.topics[topic].delivered.advance(partition, to: message.offset)
         context.topics[topic].lastSequence = item.sequence
@@ -181,7 +183,10 @@ final class Deliverer: RecordDeliverer {
         if context.topics[topic].holdsConsumers { consumerHandler.mergeRecord(item, &turn) }
         // Another thread has loaded a deleted row's last value, so this loop's memory checks have not counted it yet.
         if let former = message.formerPayload { _ = context.hasMemory(former.count) }
-        var checks = consumers.hasFilters ? consumerSender.offerToConsumers(item, message, topic, lag, &turn) : 0
+        var checks = 0
+        if consumers.hasFilters {
+            checks = consumerSender.offerToConsumers(item, message, after: reportedGap, topic, lag, &turn)
+        }
         if item.isLost { return 0 }
         let deliveredBefore = context.counters[.delivered]
         defer {
