@@ -99,10 +99,13 @@ extension GroupTests {
     @Test("do not look at the waiting deliveries when another connection closes")
     func heldDeliveriesOfOthers() {
         let (bench, member, peer) = missingChange(to: .standard)
-        let (first, second) = (bench.open(1), bench.open(2))
-        let few = bench.instructions { bench.close(first) }
+        // A single count can include work of the allocator, so take the least of three.
+        func closingCost(_ indices: Range<UInt32>) -> Int? {
+            indices.map { bench.open($0) }.compactMap { other in bench.instructions { bench.close(other) } }.min()
+        }
+        let few = closingCost(1..<4)
         for offset: UInt64 in 1...4_000 { receiveWork(offset, from: peer, bench, member) }
-        guard let few, let many = bench.instructions({ bench.close(second) }) else { return }
+        guard let few, let many = closingCost(4..<7) else { return }
         #expect(many - few < 4_000 && declineCount(bench) == 0)
     }
 }
