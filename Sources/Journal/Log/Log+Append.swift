@@ -212,7 +212,8 @@ extension Log {
         epochs.observe(sequenced.record.origin, at: sequenced.record.time)
         if sequenced.isLost {
             let partition = sequenced.record.partition(of: message)
-            return topics[valueAt: index].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
+            return topics[valueAt: index].advanceHead(
+                of: partition, to: message.offset, time: sequenced.record.time, sequence: sequenced.sequence)
         }
         var dropped = DeadBytes()
         let owner: String = topics[valueAt: index].ring?.owner ?? registry.topic(message.topic)?.owner ?? ""

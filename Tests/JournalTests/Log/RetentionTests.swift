@@ -262,6 +262,18 @@ struct RetentionTests {
         #expect(try log.follow(.topic("young"), at: .at(60_000)).messages.isEmpty)
     }
 
+    @Test("reports the lost messages at the end of a memory topic to a reader that has all earlier ones")
+    mutating func lostTail() throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(durability: .memory), author.message(isOfMemory: true)])
+        let first = try log.follow()
+        let lost = author.message(isOfMemory: true)
+        try log.append([Sequenced(sequence: lost.sequence, record: lost.record, isSilent: true, isLost: true)])
+        let second = try log.follow(cursor: first.cursor, after: first.reached)
+        #expect(second.gaps == [gap(2, 2, .overrun)])
+        #expect(try log.follow(cursor: second.cursor, after: second.reached).gaps.isEmpty)
+    }
+
     @Test("keeps a bounded number of a memory topic's messages, and reports the dropped ones as gaps")
     mutating func rings() throws {
         var settings = LogSettings()

@@ -289,8 +289,8 @@ package struct MessageIndex: Sendable {
         partitions.append(partition)
     }
 
-    mutating func advanceHead(of partition: Partition, to offset: UInt64, time: HybridTime) {
-        partitions[number(of: partition)].advanceHead(to: offset, time: time)
+    mutating func advanceHead(of partition: Partition, to offset: UInt64, time: HybridTime, sequence: UInt64) {
+        partitions[number(of: partition)].advanceHead(to: offset, time: time, sequence: sequence)
     }
 
     mutating func markTailsLost() {

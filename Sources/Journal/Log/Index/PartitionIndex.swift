@@ -125,8 +125,12 @@ struct PartitionIndex: Sendable {
 
     /// Raises ``head``, the last known offset, to `offset`. This works even if the index holds no message with that
     /// offset.
-    mutating func advanceHead(to offset: UInt64, time: HybridTime) {
+    ///
+    /// - Parameter sequence: the local sequence number of the record that marks the messages as lost. A reader that is
+    ///   before this number has yet to learn of the loss.
+    mutating func advanceHead(to offset: UInt64, time: HybridTime, sequence: UInt64) {
         head = max(head, offset)
+        lastSequence = max(lastSequence, sequence)
         lastTime = max(lastTime, time)
     }
 
