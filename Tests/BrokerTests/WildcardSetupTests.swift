@@ -24,6 +24,12 @@ struct WildcardSetupTests {
         lines.filter { $0.hasPrefix("event") }.compactMap { $0.split(separator: " ").last }
     }
 
+    private func setMask(_ mask: PermissionMask, of name: String, _ bench: Bench) {
+        _ = bench.ledger.changeTopic(topic(name), retention: nil, permission: mask)
+        bench.deliver()
+        bench.runUntilIdle()
+    }
+
     /// Subscribes, and gives the topic `name` the standard mask after 0, 1, 2, … steps, each time on a new shard. The
     /// last change comes after the setup. Checks that the client always gets both messages once.
     private func expectBacklog(of name: String, since: Command.Since, oldMask: PermissionMask) {
@@ -31,9 +37,7 @@ struct WildcardSetupTests {
             let (bench, client) = makeBench(with: name, mask: oldMask)
             bench.send(.follow("t/#", since: since), from: client)
             let isUnfinished = (0..<stepCount).allSatisfy { _ in bench.workOnce() }
-            _ = bench.ledger.changeTopic(topic(name), retention: nil, permission: .standard)
-            bench.deliver()
-            bench.runUntilIdle()
+            setMask(.standard, of: name, bench)
             #expect(payloads(in: bench.lines(client)) == ["1", "2"], "the mask changed after \(stepCount) steps")
             guard isUnfinished else { return }
         }
@@ -50,6 +54,22 @@ struct WildcardSetupTests {
     @Test("resumes at the client's cursor in a topic that becomes readable at any moment", arguments: ends)
     func lateRight(name: String) {
         expectBacklog(of: name, since: .cursors([topic(name): Cursor()]), oldMask: .ownerOnly)
+    }
+
+    @Test("does not resume at the same cursor again when a right is revoked and given back")
+    func usedCursor() {
+        for stepCount in 0... {
+            let (bench, client) = makeBench(with: "t/z", mask: .ownerOnly)
+            bench.send(.follow("t/#", since: .cursors([topic("t/z"): Cursor()])), from: client)
+            let isUnfinished = (0..<stepCount).allSatisfy { _ in bench.workOnce() }
+            bench.send(.assume(Principal(user: "alice", roles: ["user"])), from: client)
+            bench.runUntilIdle()
+            bench.send(.assume(Principal(user: "bob", roles: ["user"])), from: client)
+            bench.runUntilIdle()
+            setMask(.standard, of: "t/z", bench)
+            #expect(payloads(in: bench.lines(client)) == ["1", "2"], "the token changed after \(stepCount) steps")
+            guard isUnfinished else { return }
+        }
     }
 
     @Test("applies its conditions to a followed topic before it replies", arguments: ["t/#", "t/z"])

@@ -61,6 +61,14 @@ package struct SubscribeTask: GroupJoining {
         return found.page
     }
 
+    /// Whether the start position in a topic is known. A time or a number of messages needs a lookup in the log.
+    func knowsStart(in topic: TopicDefinition) -> Bool {
+        switch start(of: topic) {
+        case .cursor, .beginning: true
+        case .last, .time, nil: resolvedPage(of: topic) != nil
+        }
+    }
+
     /// Whether the subscription starts with the current rows of a table.
     func isSnapshot(_ topic: TopicDefinition) -> Bool {
         topic.kind == .table && since == nil && snapshot == true

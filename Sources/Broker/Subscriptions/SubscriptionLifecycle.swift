@@ -93,7 +93,7 @@ final class SubscriptionLifecycle {
         let definition = context.topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // The log returned no start position for this topic, because the topic was created after the lookup.
+        // The log returned no start position, because the topic was created or became readable after the lookup.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor.trimmed)
     }
@@ -175,9 +175,8 @@ final class SubscriptionLifecycle {
 
     /// Starts to deliver a topic that matches one of a session's wildcards.
     ///
-    /// If a matching subscription is still being set up, an existing topic starts where that subscription asks.
-    /// Otherwise, delivery starts at the client's `since` cursor for the topic. Without a cursor, a new topic starts at
-    /// the beginning, and an existing one delivers only future messages.
+    /// Delivery starts at the client's pending cursor for the topic. Without one, a new topic starts at the beginning.
+    /// An existing topic delivers only future messages, unless a subscription that is being set up asks for more.
     ///
     /// - Parameters:
     ///   - filters: the session's wildcards that match the topic, in any order.
@@ -194,7 +193,9 @@ final class SubscriptionLifecycle {
         let isHeld = topicWork.gather(topic, named: name, for: connection)
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         // The search of that subscription skips a topic that is already gathered, so set the start position here.
-        if isHeld, !isNew, let task = topicWork[activationOf: connection]?.task, let page = page(of: task, topic) {
+        if isHeld, !isNew, startCursor == nil, let task = topicWork[activationOf: connection]?.task,
+            task.knowsStart(in: context.topics[topic].definition), let page = page(of: task, topic)
+        {
             return feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         }
         if startCursor != nil || (isNew && !heads.offsets.isEmpty) {
@@ -332,6 +333,10 @@ final class SubscriptionLifecycle {
     func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard feeds.stop(sessionIndex, topic, &turn) else { return }
         topicWork.forget(topic, of: context.sessions[sessionIndex].connection)
+        // A feed can start without using a pending cursor. That cursor is now out of date, and would repeat messages.
+        guard context.sessions[sessionIndex].pendingCursorEntries > 0, let name = context.topics[ifKnown: topic]?.name
+        else { return }
+        _ = removePendingCursor(for: name, from: context.sessions[sessionIndex].wildcards.matching(name), sessionIndex)
     }
 
     /// Stops delivering a topic's messages to a session, and tells the client why. Also removes the session's
