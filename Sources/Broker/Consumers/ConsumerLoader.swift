@@ -246,8 +246,8 @@ final class ConsumerLoader {
 
     /// Reports the part of a gap in the live stream that a consumer has not read, up to the offset `last`.
     ///
-    /// A new subscription is not told before it is confirmed. Such a gap covers the messages of a memory topic that
-    /// were published before the other nodes began to forward it.
+    /// Reports nothing until the other nodes have confirmed a matching subscription. An earlier gap covers only
+    /// messages that were published before those nodes began to forward the memory topic.
     func reportLive(_ gap: Gap, through last: UInt64, in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) {
         let read: UInt64 = max(gap.from - 1, consumer.reader.cursors[topic]?[gap.partition] ?? 0)
         guard read < last, !consumer.key.isGroup else { return }

@@ -171,7 +171,7 @@ package struct ConsumerReader {
             guard backlog.isBuffered(in: topics[topic]),
                 let recent = topics[topic].recent.after(backlog.after, allowedAfter: allowedAfter),
                 recent.count <= ConsumerLimits.readAhead,
-                // Only a read of the log reports the gap that such an item stands for.
+                // Lost messages need a gap notice, which only a read of the log produces.
                 !recent.contains(where: \.isLost)
             else { return nil }
             rest = recent.filter { item in

@@ -192,7 +192,7 @@ final class SubscriptionLifecycle {
         let heads = context.topics[topic].heads
         let isHeld = topicWork.gather(topic, named: name, for: connection)
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
-        // The search of that subscription skips a topic that is already gathered, so set the start position here.
+        // A subscription that is being set up skips the topics that are already gathered, so apply its start here.
         if isHeld, !isNew, startCursor == nil, let task = topicWork[activationOf: connection]?.task,
             task.knowsStart(in: context.topics[topic].definition), let page = page(of: task, topic)
         {
