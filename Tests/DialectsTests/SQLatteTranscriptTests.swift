@@ -267,6 +267,43 @@ struct SQLatteTranscriptTests {
                 == [#"{"type":"unsubscribed","data":{"events":["query_completed","sale","refund"]}}"#])
     }
 
+    private func change(_ type: String, _ event: String, _ bench: GraphQLBench) -> [String] {
+        bench.send(#"{"type":"\#(type)","data":{"events":["\#(event)"]}}"#)
+    }
+
+    private func answer(_ type: String, _ events: String...) -> String {
+        #"{"type":"\#(type)","data":{"events":[\#(events.map { "\"\($0)\"" }.joined(separator: ","))]}}"#
+    }
+
+    @Test("passes subscription changes to the broker one at a time, and answers them in order")
+    func pipelinedChanges() {
+        let bench = bench()
+        for (type, event) in [("subscribe", "a"), ("subscribe", "a"), ("unsubscribe", "a"), ("subscribe", "b")] {
+            #expect(change(type, event, bench) == [])
+        }
+        #expect(subscriptions(bench) == [##"["#"] ["anyEvent([\"a\"])"]"##])
+        #expect(bench.answer(live("#")) == [answer("subscribed", "a"), answer("subscribed", "a")])
+        #expect(subscriptions(bench) == [##"not ["#"]"##])
+        #expect(bench.answer(.unsubscribed(Self.filter("#"))) == [answer("unsubscribed")])
+        #expect(subscriptions(bench) == [##"["#"] ["anyEvent([\"b\"])"]"##])
+        #expect(bench.answer(live("#")) == [answer("subscribed", "b")])
+        #expect(bench.conversation.heldBytes == 0)
+    }
+
+    @Test("refuses the subscription changes that wait behind a refused one")
+    func changesAfterRefusal() {
+        let bench = bench()
+        _ = bench.send(#"{"type":"subscribe","data":{"events":["schedule_executed","a"]}}"#)
+        _ = change("subscribe", "b", bench)
+        #expect(bench.answer(.refused(.rateLimited)).map { $0.contains("RATE_LIMIT_EXCEEDED") } == [true, true])
+        // The next change waits for the refused change's other command.
+        #expect(change("subscribe", "c", bench) == [])
+        #expect(bench.requests.count == 1)
+        #expect(bench.answer(live("$schedules/#")) == [])
+        #expect(subscriptions(bench) == [##"["#"] ["anyEvent([\"c\"])"]"##])
+        #expect(bench.answer(live("#")) == [answer("subscribed", "c")])
+    }
+
     @Test("reports a refused subscription once")
     func refusedSubscription() {
         let bench = bench()

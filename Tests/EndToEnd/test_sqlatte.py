@@ -265,6 +265,20 @@ def test_subscriptions_to_event_types_include_all_topics_and_own_queries(three, 
         assert client.receive()["data"] == {"n": 4}
 
 
+def test_subscription_changes_need_not_wait_for_their_answers(three, topic):
+    assert three[0].call("POST", "/api/v1/topics", {"topicName": topic})[0] == 201
+    three.await_equal_vectors()
+    changes = [("subscribe", "a"), ("unsubscribe", "a"), ("subscribe", "b"), ("subscribe", "c")]
+    with Client(three[1]) as client:
+        messages = [{"type": kind, "data": {"events": [event]}} for kind, event in changes]
+        answers = [client.ask({"type": "batch", "data": {"messages": messages}})]
+        answers += [client.receive() for _ in changes[1:]]
+        assert [answer["data"].get("events") for answer in answers] == [["a"], [], ["b"], ["b", "c"]]
+        for event in "abc":
+            publish(three[2], topic, {}, event=event)
+        assert [client.receive()["type"] for _ in range(2)] == ["b", "c"]
+
+
 def test_a_long_query_reports_progress_and_stops_when_its_client_disconnects():
     with Cluster(1, "--limits-query-seconds", "3600") as cluster:
         node = cluster[0]

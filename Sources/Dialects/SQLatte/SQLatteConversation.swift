@@ -165,8 +165,7 @@ package final class SQLatteConversation: Dialect {
         case (_, "query"): return querySteps(reply, reference)
         case (_, Self.translation): return translationSteps(reply, reference.batch ?? 0)
         case (_, "subscribe") where reference.batch != nil, (_, "unsubscribe") where reference.batch != nil:
-            let text = subscriptions.addReply(reply, to: reference.batch ?? 0, reference.method)
-            return text.map { [.send($0)] } ?? []
+            return subscriptions.addReply(reply)
         case (.authenticated(let principal), let method):
             mustAuthenticate = false
             return (method == Self.firstQueryAuthentication ? [] : [.send(SQLatteReplies.authenticated(principal))])

@@ -8,15 +8,23 @@ import Model
 struct SQLatteSubscriptions {
     /// The event types, in the order in which the client subscribed to them.
     private(set) var events: [SQLatteEventType] = []
-    /// The `subscribe` and `unsubscribe` requests that are not answered yet. `text` is the prepared answer for the
-    /// client. `missing` is the number of replies that must still come from the broker before the answer is sent.
-    private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
-    private var lastNumber: UInt32 = 0
-    /// The maximum number of pending subscription changes.
-    private static let waitingLimit = 100
+    /// The unfinished changes, oldest first. The broker works only on the first one, because it could finish several
+    /// commands for one wildcard in any order.
+    private var changes: [Change] = []
+    /// The maximum number of unfinished changes.
+    private static let changeLimit = 100
 
-    /// The total size of the prepared answers in `waiting`, in bytes.
-    var heldBytes: Int { waiting.values.reduce(0) { $0 + $1.text.count } }
+    /// A client's `subscribe` or `unsubscribe`.
+    private struct Change {
+        let method: String
+        let commands: [Command]
+        /// The prepared answer; nil if the client has been sent a refusal instead.
+        var answer: [UInt8]?
+        var replyCount = 0
+    }
+
+    /// The total size of the prepared answers, in bytes.
+    var heldBytes: Int { changes.reduce(0) { $0 + ($1.answer?.count ?? 0) } }
 
     var reportsCompletions: Bool { events.contains(.queryCompleted) }
 
@@ -47,7 +55,7 @@ struct SQLatteSubscriptions {
     private mutating func change(
         to wanted: [SQLatteEventType], _ method: String, saying text: [UInt8]
     ) throws(Refusal) -> [DialectStep] {
-        guard waiting.count < Self.waitingLimit else { throw .rateLimited }
+        guard changes.count < Self.changeLimit else { throw .rateLimited }
         var commands: [Command] = []
         for filter in [TopicFilter.everything, Self.schedules] {
             let (before, after) = (Self.names(events, filter), Self.names(wanted, filter))
@@ -59,11 +67,18 @@ struct SQLatteSubscriptions {
             )
         }
         events = wanted
-        lastNumber &+= 1
-        guard !commands.isEmpty else { return [.send(text)] }
-        waiting[lastNumber] = (commands.count, text)
-        let reference = RequestReference(id: nil, method: method, batch: lastNumber)
-        return commands.map { .request(Request(reference: reference, command: $0)) }
+        changes.append(Change(method: method, commands: commands, answer: text))
+        return changes.count == 1 ? startNextChange() : []
+    }
+
+    /// Answers the leading changes that need no command, and sends the commands of the next one to the broker.
+    private mutating func startNextChange() -> [DialectStep] {
+        let answers = changes.prefix(while: \.commands.isEmpty).compactMap(\.answer).map(DialectStep.send)
+        changes = Array(changes.drop(while: \.commands.isEmpty))
+        guard let next = changes.first else { return answers }
+        // The batch number tells these replies from the refusals of invalid messages.
+        let reference = RequestReference(id: nil, method: next.method, batch: 0)
+        return answers + next.commands.map { .request(Request(reference: reference, command: $0)) }
     }
 
     private static func names(_ events: [SQLatteEventType], _ filter: TopicFilter) -> [SQLatteEventType] {
@@ -72,21 +87,22 @@ struct SQLatteSubscriptions {
         }
     }
 
-    /// Handles one reply from the broker. A client's `subscribe` or `unsubscribe` can need several broker commands.
-    /// Returns the answer for the client once all of them have succeeded, or as soon as one is refused.
-    mutating func addReply(_ reply: Reply, to number: UInt32, _ method: String) -> [UInt8]? {
-        guard var change = waiting[number] else { return nil }
-        // An emptied dictionary would keep its memory.
-        defer { if waiting.isEmpty { waiting = [:] } }
-        if case .refused(let refusal) = reply {
-            waiting[number] = nil
+    /// Handles one reply from the broker. A change can need several commands. The client gets its answer once all of
+    /// them have succeeded, or as soon as one is refused. The next change starts after the last reply.
+    mutating func addReply(_ reply: Reply) -> [DialectStep] {
+        guard !changes.isEmpty else { return [] }
+        var texts: [[UInt8]] = []
+        if case .refused(let refusal) = reply, changes[0].answer != nil {
             // The broker refused one command, but the others may have succeeded. So it is unclear which subscriptions
-            // are active, and the client has to subscribe again.
+            // are active, and the client has to subscribe again. The later changes build on this one, and fail too.
+            texts = changes.map { SQLatteReplies.refusal(refusal, to: $0.method) }
             events = []
-            return SQLatteReplies.refusal(refusal, to: method)
+            changes.removeSubrange(1...)
+            changes[0].answer = nil
         }
-        change.missing -= 1
-        waiting[number] = change.missing > 0 ? change : nil
-        return change.missing > 0 ? nil : change.text
+        changes[0].replyCount += 1
+        guard changes[0].replyCount == changes[0].commands.count else { return texts.map(DialectStep.send) }
+        if let answer = changes.removeFirst().answer { texts.append(answer) }
+        return texts.map(DialectStep.send) + startNextChange()
     }
 }
