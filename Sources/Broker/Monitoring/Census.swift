@@ -64,12 +64,15 @@ struct Censuses {
 
     /// The maximum number of concurrent censuses. Further ones are refused.
     private static let limit = 8
-    /// Nodes that have not answered after this time are left out.
+    /// Nodes that have not answered after this time are left out. The time starts again with each partial answer.
     private static let timeout = Duration.seconds(3)
+    /// A census ends after this time, even if partial answers still arrive.
+    static let timeLimit = Duration.seconds(30)
 
     private struct Pending {
         let connection: ConnectionID
         let reference: RequestReference
+        let latestEnd: MonotonicTime
         var unanswered: Set<NodeID>
         var nodes: [NodeID: NodeCensus] = [:]
     }
@@ -81,7 +84,9 @@ struct Censuses {
     ) -> UInt64? {
         guard pending.count < Self.limit else { return nil }
         let number = turn.nextNumber()
-        pending[number] = Pending(connection: connection, reference: reference, unanswered: Set(nodes))
+        pending[number] = Pending(
+            connection: connection, reference: reference, latestEnd: turn.now.monotonic + Self.timeLimit,
+            unanswered: Set(nodes))
         turn.schedule(.census(number), at: turn.now.monotonic + Self.timeout)
         return number
     }
@@ -97,6 +102,8 @@ struct Censuses {
             node.clients = node.clients.addingWithSaturation(clients)
             node.knownUsers.note(report.users)
             node.answeredLoops += 1
+        } else if let latestEnd = pending[number]?.latestEnd {
+            turn.schedule(.census(number), at: min(turn.now.monotonic + Self.timeout, latestEnd))
         }
         pending[number]?.nodes[origin.node] = node
         if node.answeredLoops == report.loops { pending[number]?.unanswered.remove(origin.node) }

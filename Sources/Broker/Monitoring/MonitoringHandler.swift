@@ -10,6 +10,7 @@ protocol LoopViewSource: AnyObject { var view: LoopView { get } }
 package final class MonitoringHandler {
     private let context: ShardContext
     private var monitoring: Monitoring
+    private var censusWalks = CensusWalks()
     /// Set once, after all components of the shard have been created.
     unowned var viewSource: (any LoopViewSource)!
 
@@ -100,16 +101,23 @@ package final class MonitoringHandler {
 
     func answerCensus(_ id: RequestID, _ turn: inout Turn) {
         context.forwardToOtherLoops(.census(id), &turn)
-        let (names, count) = context.sessions.users
+        guard context.topics.followedCount <= CensusReport.topicLimit else { return censusWalks.start(id, &turn) }
+        sendCensusReport(id, subscribers: context.topics.followerCounts, isLast: true, &turn)
+    }
+
+    /// Sends the next part of this loop's answer to one census.
+    func censusWalksAreDue(_ turn: inout Turn) {
+        guard let part = censusWalks.nextPart(of: context.topics, &turn) else { return }
+        sendCensusReport(part.id, subscribers: part.subscribers, isLast: part.isLast, &turn)
+    }
+
+    private func sendCensusReport(_ id: RequestID, subscribers: [TopicName: UInt64], isLast: Bool, _ turn: inout Turn) {
+        // The receiver reads the names of the users only from the last report.
+        let (names, count): ([String], Int) = isLast ? context.sessions.users : ([], 0)
         let users = UserList(origin: context.location.origin, loop: context.location.loop, names: names, count: count)
         var report = CensusReport(id: id, users: users, loops: context.location.loops)
-        for (topic, count) in context.topics.followerCounts {
-            report.subscribers[topic] = count
-            guard report.subscribers.count == CensusReport.topicLimit else { continue }
-            turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
-            report.subscribers = [:]
-        }
-        report.clients = UInt64(context.sessions.clientCount)
+        report.subscribers = subscribers
+        if isLast { report.clients = UInt64(context.sessions.clientCount) }
         turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
     }
 

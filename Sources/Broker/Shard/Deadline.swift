@@ -13,6 +13,8 @@ enum Deadline: Hashable {
     case orderRenewal
     case bookmarkLookup(UInt64)
     case census(UInt64)
+    /// It is time for the next round of ``CensusWalks``.
+    case censusWalks
     case holdEnd(ConnectionID)
     case excessLimit(ConnectionID)
     case firstMessage(ConnectionID)

@@ -178,6 +178,7 @@ extension Shard {
             case .orderRenewal: numbering.renewReports(&turn)
             case .bookmarkLookup(let number): numbering.lookupIsDue(number, &turn)
             case .census(let number): monitoring.censusIsDue(number, &turn)
+            case .censusWalks: monitoring.censusWalksAreDue(&turn)
             case .holdEnd(let connection): context.sessions.holdEnds(connection, &turn)
             case .excessLimit(let connection):
                 if context.sessions.limitExcess(connection, &turn) { context.counters[.excesses] += 1 }

@@ -105,6 +105,26 @@ package struct Topics {
         Dictionary(uniqueKeysWithValues: followed.lazy.map { (self[$0].name, UInt64(self[$0].followerCount)) })
     }
 
+    /// The number of topics that have subscribers.
+    var followedCount: Int { followed.count }
+
+    /// Returns a part of ``followerCounts``. Checks at most `stepLimit` topics, and returns at most `limit` of them.
+    ///
+    /// A topic never changes its position. So a series of calls visits it once, even if other topics come and go.
+    ///
+    /// - Parameter start: 0, or the `next` of the previous call. `next` is nil after the last topic.
+    func followerCounts(from start: Int, limit: Int, stepLimit: Int) -> (counts: [TopicName: UInt64], next: Int?) {
+        var counts: [TopicName: UInt64] = [:]
+        var position = start
+        let end = min(states.count, start + stepLimit)
+        while position < end, counts.count < limit {
+            let topic = TopicIndex(rawValue: position)
+            if followed.contains(topic) { counts[self[topic].name] = UInt64(self[topic].followerCount) }
+            position += 1
+        }
+        return (counts, position < states.count ? position : nil)
+    }
+
     mutating func addFollower(_ session: SessionIndex, of topic: TopicIndex) {
         self[topic].addFollower(session)
         if self[topic].followerCount == 1 { followed.insert(topic) }
