@@ -15,6 +15,8 @@ struct PusherEndpoint: Sendable {
     /// The value is twice the channel's connection limit. The margin is needed because a channel can exceed that limit
     /// when clients join on several nodes at once.
     private static let listedConnections = 2 * ShardSettings().presence.listedMembersOfUsers
+    /// `GET /channels` lets other requests run each time it has checked this many channels.
+    private static let channelsPerStep = 1_000
 
     init(rest: RESTEndpoint) {
         self.rest = rest
@@ -123,7 +125,10 @@ struct PusherEndpoint: Sendable {
         // confirmed subscription. A dummy presence query does this, because its answer is queued behind those events.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
+        var checkedCount = 0
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {
+            checkedCount += 1
+            if checkedCount.isMultiple(of: Self.channelsPerStep) { await Task.yield() }
             guard let channel = app.settings.namespace.channel(of: topic), channel.name.hasPrefix(prefix) else {
                 continue
             }
