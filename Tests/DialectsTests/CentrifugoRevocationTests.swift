@@ -42,15 +42,17 @@ struct CentrifugoRevocationTests {
         /// If true, requests to subscribe wait for ``answerReads(with:)`` too.
         var delaysSubscribes = false
 
-        init(token: String = "plain") throws {
+        init(token: String = "plain", subscriptions: String = "{}") throws {
             let authority = Authority()
             var context = ConversationContext(node: "a", cluster: "c") { authority.now.withLock { $0 } }
             context.centrifugo = authority
             self.authority = authority
             conversation = CentrifugoConversation(context, query: "")
             topic = try TopicName("a")
-            send(#"{"id":1,"connect":{"token":"\#(token)"}}"#)
+            send(#"{"id":1,"connect":{"token":"\#(token)","subs":\#(subscriptions)}}"#)
         }
+
+        var heldBytes: Int { conversation.heldBytes }
 
         func send(_ command: String) { perform(conversation.steps(for: Array(command.utf8))) }
 
@@ -180,6 +182,19 @@ struct CentrifugoRevocationTests {
         connection.answerReads()
         #expect(connection.closeCode == 3010)
         #expect(!connection.received.contains(#""connect""#))
+    }
+
+    @Test("is charged for missed messages until it gets them or is unsubscribed", arguments: [true, false])
+    func heldMessages(isUnsubscribed: Bool) throws {
+        let connection = try Connection(token: "with-channel", subscriptions: #"{"a":{"recover":true}}"#)
+        let item = message("1")
+        var page = TopicPage(messages: Array(repeating: item, count: 100))
+        page.number = 100
+        let issuer = item.record.partition(of: try #require(item.record.message))
+        connection.answerReads(with: .numbered(NumberedPage(page, newest: Bookmark(issuer: issuer, number: 100))))
+        #expect(connection.heldBytes == Reply.byteCount(of: page.messages))
+        if isUnsubscribed { connection.callServerAPI("unsubscribe") } else { connection.fireTimer() }
+        #expect(connection.heldBytes == 0)
     }
 
     @Test("keeps a new subscription if the broker reports the end of an earlier one")

@@ -45,6 +45,45 @@ struct PusherConversationTests {
         #expect(counts == [10, 0, 10, 10])
     }
 
+    @Test("counts the members that it holds until a subscription is confirmed or ends", arguments: 0..<3)
+    func heldMembers(ending: Int) throws {
+        var context = ConversationContext(node: "a", cluster: "c") { WallTime(milliseconds: 0) }
+        context.pusher = PusherApps([app])
+        let conversation = PusherConversation(context, path: "/app/\(app.settings.key)", query: "protocol=7")
+        let (session, nobody) = (SessionName(prefix: 1234, number: 1234).text, Principal(user: "", roles: []))
+        _ = conversation.steps(for: .opened(session: session, nobody, authenticateWithin: nil), on: nil)
+        let auth = "\(app.settings.key):fb61ad2b762bf30dfd650abd8573cc619864c4dedac16baf447758ee0f790ac0"
+        let data = #"{"channel":"presence-a","auth":"\#(auth)","channel_data":"{\"user_id\":\"me\"}"}"#
+        let steps = conversation.steps(for: Array(#"{"event":"pusher:subscribe","data":\#(data)}"#.utf8))
+        guard case .request(let request)? = steps.first, case .subscribe(let subscribe) = request.command else {
+            Issue.record("the client does not subscribe")
+            return
+        }
+        let topic = try #require(subscribe.filters.first?.exact)
+        let subscribed = Reply.subscribed(TopicFilter(topic), cursors: [], recovered: false, missed: 0)
+        let entry = PresenceEntry(
+            user: "ann", since: WallTime(milliseconds: 0), state: Array(repeating: 49, count: 500))
+        let list = PresenceList(members: [PresenceList.Member(node: "a", connection: "1", entry: entry)], count: 1)
+        let idleBytes = conversation.heldBytes
+
+        _ = conversation.steps(for: subscribed, to: request.reference)
+        _ = conversation.steps(for: .presence(topic, list), to: request.reference)
+        let memberBytes = conversation.heldBytes - idleBytes
+        #expect(memberBytes >= 500)
+        let key = PresenceKey(.member, in: topic, connection: "2")
+        let event = PresenceEvent(.joined, key, entry, node: "a", count: 2, isNewUser: true)
+        _ = conversation.steps(for: Notice.presence(event), on: nil)
+        #expect(conversation.heldBytes == idleBytes + 2 * memberBytes)
+
+        let unsubscribe = Array(#"{"event":"pusher:unsubscribe","data":{"channel":"presence-a"}}"#.utf8)
+        switch ending {
+        case 0: _ = conversation.steps(for: subscribed, to: request.reference)
+        case 1: _ = conversation.steps(for: .refused(.rateLimited), to: request.reference)
+        default: _ = conversation.steps(for: unsubscribe)
+        }
+        #expect(conversation.heldBytes == idleBytes)
+    }
+
     @Test(
         "makes the client reconnect only if a subscription is refused for the moment",
         arguments: [Refusal.shortOfMemory, .unavailable("the cluster has 9 topics and cannot create more")])

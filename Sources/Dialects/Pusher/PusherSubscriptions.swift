@@ -10,13 +10,13 @@ struct PusherSubscriptions {
     /// request.
     private var pending: [UInt32: TopicName] = [:]
     private var lastNumber: UInt32 = 0
+    /// The sum of ``PusherSubscription/heldBytes`` over all subscriptions.
+    private(set) var heldBytes = 0
 
     init(app: PusherApp, report: @escaping @Sendable (PusherWebhookEvent) -> Void) {
         self.app = app
         self.report = report
     }
-
-    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.heldBytes } }
 
     subscript(topic: TopicName) -> PusherSubscription? { subscriptions[topic] }
 
@@ -43,6 +43,7 @@ struct PusherSubscriptions {
     mutating func remove(_ topic: TopicName) -> [DialectStep] {
         guard let removed = subscriptions.removeValue(forKey: topic) else { return [] }
         pending[removed.number] = nil
+        heldBytes -= removed.heldBytes
         // Keep the subscription to the user's own channel until the connection ends, because it marks the user as
         // online.
         return removed.channel.kind == .user ? [] : [PusherRequest.silent.step(.unsubscribe([TopicFilter(topic)]))]
@@ -59,7 +60,7 @@ struct PusherSubscriptions {
     mutating func steps(for reply: Reply, to number: UInt32, at now: WallTime) -> [DialectStep] {
         guard let topic = pending[number], let channel = subscriptions[topic]?.channel else { return [] }
         do throws(PusherError) {
-            switch try subscriptions[topic]?.advance(with: reply, at: now) {
+            switch try advance(topic, with: reply, at: now) {
             case nil: return []
             case .run(let command): return [PusherRequest.subscribe.step(command, number: number)]
             case .confirmed(let frames, let isCacheMiss):
@@ -74,7 +75,21 @@ struct PusherSubscriptions {
         }
     }
 
-    mutating func steps(for event: PresenceEvent) -> [DialectStep] {
-        (subscriptions[event.key.scope.topic]?.frames(for: event) ?? []).map { .send($0) }
+    private mutating func advance(
+        _ topic: TopicName, with reply: Reply, at now: WallTime
+    ) throws(PusherError) -> PusherSubscription.Progress? {
+        let oldBytes = heldBytes(of: topic)
+        defer { heldBytes += heldBytes(of: topic) - oldBytes }
+        return try subscriptions[topic]?.advance(with: reply, at: now)
     }
+
+    mutating func steps(for event: PresenceEvent) -> [DialectStep] {
+        let topic = event.key.scope.topic
+        let oldBytes = heldBytes(of: topic)
+        defer { heldBytes += heldBytes(of: topic) - oldBytes }
+        return (subscriptions[topic]?.frames(for: event) ?? []).map { .send($0) }
+    }
+
+    /// The bytes that one subscription holds. Only a pending subscription holds any.
+    private func heldBytes(of topic: TopicName) -> Int { pending.isEmpty ? 0 : subscriptions[topic]?.heldBytes ?? 0 }
 }

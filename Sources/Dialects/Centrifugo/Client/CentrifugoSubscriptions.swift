@@ -34,7 +34,7 @@ struct CentrifugoSubscriptions {
     }
 
     /// The total size of the missed messages that are buffered for the client, in bytes.
-    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.heldBytes } }
+    private(set) var heldBytes = 0
 
     subscript(topic: TopicName) -> CentrifugoSubscription? { subscriptions[topic] }
 
@@ -55,6 +55,7 @@ struct CentrifugoSubscriptions {
     /// Continues the setup of a subscription after a reply from the broker.
     mutating func advance(_ topic: TopicName, with reply: Reply, at now: WallTime, _ outbox: inout CentrifugoOutbox) {
         guard var subscription = subscriptions[topic] else { return }
+        let oldBytes = subscription.heldBytes
         let holdsPublications =
             switch subscription.cause {
             case .command: true
@@ -64,7 +65,10 @@ struct CentrifugoSubscriptions {
         do { try subscription.advance(with: reply, holdsPublications: holdsPublications, &outbox) } catch {
             return fail(subscription, error, &outbox)
         }
-        defer { subscriptions[topic] = subscription }
+        defer {
+            subscriptions[topic] = subscription
+            heldBytes += subscription.heldBytes - oldBytes
+        }
         guard subscription.stage == .ready else { return }
         switch subscription.cause {
         case .command(let id): outbox.reply(.field("subscribe", 6, subscription.result(at: now)), to: id)
@@ -103,13 +107,14 @@ struct CentrifugoSubscriptions {
     /// Starts live delivery for all subscriptions. Call it after sending the reply to `connect`.
     mutating func startAll(_ outbox: inout CentrifugoOutbox) {
         for topic in subscriptions.keys.sorted() { subscriptions[topic]?.start(&outbox) }
+        heldBytes = 0
     }
 
     mutating func renew(_ topic: TopicName, with grant: CentrifugoGrant) { subscriptions[topic]?.grant = grant }
 
     /// - Parameter id: the id of the client's command; 0 if the node ends the subscription.
     mutating func remove(_ topic: TopicName, answering id: UInt64 = 0, _ outbox: inout CentrifugoOutbox) {
-        subscriptions[topic] = nil
+        heldBytes -= subscriptions.removeValue(forKey: topic)?.heldBytes ?? 0
         outbox.request(.unsubscribe([TopicFilter(topic)]), for: .unsubscribe(id: id))
     }
 
