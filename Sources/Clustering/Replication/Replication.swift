@@ -34,6 +34,7 @@ package struct Replication {
     private var watch = LaneWatch()
     private var lastAdvance = MonotonicTime.zero
     private var lastPresenceRemoval = MonotonicTime.zero
+    private var lastSnapshotStep = MonotonicTime.zero
     /// When the periodic tasks last ran after a long pause.
     private var lastResume = MonotonicTime.zero
     private var fence = StallFence()
@@ -318,6 +319,10 @@ package struct Replication {
             lastPresenceRemoval = turn.now
             report(presence.removeStale(), in: &turn)
         }
+        if nextSnapshotStep <= turn.now {
+            lastSnapshotStep = turn.now
+            for index in lanes.indices { lanes[index].push.resumeSnapshot() }
+        }
         // The caller may have woken up only for a short task, such as sending a delayed acknowledgement. If the
         // periodic tasks below are not due yet, skip them.
         if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
@@ -448,11 +453,16 @@ package struct Replication {
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }
 
     /// When the next short task is due. A short task sends a delayed acknowledgement, continues the search for topics
-    /// that match a peer's wildcards, or removes presence entries that a peer no longer has.
+    /// that match a peer's wildcards, resumes a snapshot, or removes presence entries that a peer no longer has.
     private var nextShortTask: MonotonicTime {
-        lanes.indices.reduce(nextPresenceRemoval) {
+        lanes.indices.reduce(min(nextPresenceRemoval, nextSnapshotStep)) {
             min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan)
         }
+    }
+
+    private var nextSnapshotStep: MonotonicTime {
+        let isPaused = lanes.indices.contains { lanes[$0].push.isSnapshotPaused }
+        return isPaused ? lastSnapshotStep + settings.snapshotStepInterval : .distantFuture
     }
 
     private var nextPresenceRemoval: MonotonicTime {

@@ -98,6 +98,8 @@ package struct ReplicationSettings: Sendable {
     package var interestScanInterval: Duration = .milliseconds(5)
     /// The time between two rounds of removing the presence entries that a peer no longer has; default 10 ms.
     package let presenceRemovalInterval: Duration = .milliseconds(10)
+    /// The time between two steps of searching the registry for the next records of a snapshot.
+    package let snapshotStepInterval: Duration = .milliseconds(1)
     /// The size in bytes of the queue that holds messages for one peer's event loops. If the queue is full, each
     /// further message is returned to the local event loop that sent it.
     package var peerMessageBytes = 16 * 1_024 * 1_024

@@ -25,6 +25,39 @@ struct RegistrySnapshotTests {
         #expect(received == names)
     }
 
+    @Test("searches a large registry in several steps, and keeps the order", arguments: ["rooms", "$dead/rooms"])
+    func steps(prefix: String) throws {
+        var bench = LaneBench()
+        let many: [TopicName] = try (0..<9_000).map { try TopicName("\(prefix)/\($0)") }
+        let names = many + [try TopicName("$dead/work"), try TopicName("work")]
+        bench.right.write { sequencer, wall, batch in
+            for name in names {
+                _ = sequencer.create(
+                    name, kind: .stream, durability: .disk, owner: "ann", groups: [], settings: TopicSettings(),
+                    at: wall, into: &batch)
+            }
+        }
+        bench.upgradeRight()
+        bench.runUntilIdle()
+        let chunk = JournalChunk(next: UInt64(names.count + 1), isAtEnd: true, needsSnapshot: true)
+        for (purpose, _) in bench.right.reads { bench.right.act { $0.chunk(chunk, for: purpose, in: &$1) } }
+        bench.runUntilIdle()
+        var (now, steps) = (MonotonicTime.zero, 0)
+        while bench.left.ledger.registry.liveCount < names.count, steps < 10 {
+            now = bench.right.replication.nextDeadline(after: now)
+            bench.right.advance(to: now)
+            bench.runUntilIdle(at: now)
+            steps += 1
+        }
+        #expect(steps == 2)
+        #expect(now <= .zero + .milliseconds(2), "the snapshot must not wait for the periodic tasks")
+        #expect(bench.right.replication.nextDeadline(after: now) > now + .milliseconds(1))
+        let received: [TopicName] = bench.left.sequenced.compactMap { $0.transition?.name }
+        let expected = names.filter { $0.deadLetterSource == nil } + names.filter { $0.deadLetterSource != nil }
+        let isInOrder = received == expected
+        #expect(isInOrder)
+    }
+
     @Test("is created on demand, but shows the registry as it was at the start")
     func onDemand() throws {
         let stamp = Stamp(time: HybridTime(milliseconds: 1, counter: 0), origin: BenchLedger(node: 1).origin)

@@ -21,8 +21,11 @@ extension ItemQueue {
         }
         // Dead-letter topics go last. Otherwise, the readers of a deleted topic could see its successor's dead letters.
         for areDeadLetters in [false, true] {
-            let topics = registry.entries.lazy.filter { ($0.name.deadLetterSource != nil) == areDeadLetters }
-            append(list: topics.flatMap { (topic: TopicEntry) -> [LaneItem] in LaneItem.snapshot(of: topic) })
+            let items = registry.entries.lazy.flatMap { (topic: TopicEntry) -> [LaneItem?] in
+                let isDeadLetter = topic.name.deadLetterSource != nil
+                return isDeadLetter == areDeadLetters ? LaneItem.snapshot(of: topic) : [nil]
+            }
+            append(sparseList: items)
         }
     }
 

@@ -7,14 +7,20 @@ import DequeModule
 package struct ItemQueue {
     private enum Entry {
         case item(LaneItem)
-        indirect case list(any IteratorProtocol<LaneItem>)
+        indirect case list(any IteratorProtocol<LaneItem?>)
+        case pause
     }
 
     /// How many items of a list are created at a time.
     package static let batchSize = 16
 
+    /// How many elements of sparse lists are skipped before the queue pauses.
+    private static let skipsPerStep = 4_096
+
     /// The first entry is never a list.
     private var entries = Deque<Entry>()
+    /// How many elements were skipped since the queue last paused or was empty.
+    private var skipped = 0
 
     package init() {}
 
@@ -23,6 +29,12 @@ package struct ItemQueue {
     /// The number of items. The rest of a list counts as one.
     package var count: Int { entries.count }
 
+    /// Whether the remaining items must wait for ``resume()``.
+    var isPaused: Bool {
+        if case .pause? = entries.first { true } else { false }
+    }
+
+    /// The next item; nil if the queue is empty or paused.
     package var first: LaneItem? {
         if case .item(let item)? = entries.first { item } else { nil }
     }
@@ -35,15 +47,26 @@ package struct ItemQueue {
 
     /// Appends the items of a lazy sequence, which may be empty.
     package mutating func append(list: some Sequence<LaneItem>) {
+        append(sparseList: list.lazy.map { (item: LaneItem) -> LaneItem? in item })
+    }
+
+    /// Appends the items of a lazy sequence, and skips its nil elements. Skipping fills no frame, so the send window
+    /// does not limit this work. The queue pauses instead, and the caller must watch ``isPaused``.
+    mutating func append(sparseList list: some Sequence<LaneItem?>) {
         entries.append(.list(list.makeIterator()))
         expandFirstList()
+    }
+
+    /// Ends the pause, if there is one. The queue may pause again at once.
+    mutating func resume() {
+        if isPaused { removeFirst() }
     }
 
     /// The queue must not be empty.
     package mutating func removeFirst() {
         entries.removeFirst()
         expandFirstList()
-        if entries.isEmpty { entries = [] }  // Releases the memory.
+        if entries.isEmpty { self = ItemQueue() }  // Releases the memory.
     }
 
     /// Whether an item satisfies `predicate`. Does not look into lists.
@@ -61,8 +84,15 @@ package struct ItemQueue {
         while case .list(var list)? = entries.first {
             entries.removeFirst()
             var batch: [Entry] = []
-            while batch.count < Self.batchSize, let item = list.next() { batch.append(.item(item)) }
-            if batch.count == Self.batchSize { batch.append(.list(list)) }
+            while batch.count < Self.batchSize, skipped < Self.skipsPerStep, let element = list.next() {
+                if let item = element { batch.append(.item(item)) } else { skipped += 1 }
+            }
+            if skipped == Self.skipsPerStep {
+                skipped = 0
+                batch += [.pause, .list(list)]
+            } else if batch.count == Self.batchSize {
+                batch.append(.list(list))
+            }
             entries.prepend(contentsOf: batch)
         }
     }

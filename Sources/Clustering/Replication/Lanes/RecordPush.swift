@@ -52,6 +52,9 @@ package struct RecordPush {
     /// Whether any items from the log or a ring buffer are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
+    /// Whether a snapshot of the registry waits for ``resumeSnapshot()``. No records are sent until then.
+    var isSnapshotPaused: Bool { prepared.isPaused }
+
     /// How far this node has read its records for the peer, as a local sequence number. Unlike ``through``, it also
     /// advances while the log omits records.
     var readPosition: UInt64 { if case .log(let from, _) = source { from } else { through } }
@@ -261,6 +264,9 @@ package struct RecordPush {
 
     /// Queues a snapshot of the registry, as part of the answer to a request from the peer.
     package mutating func append(snapshotOf registry: Registry) { prepared.append(snapshotOf: registry) }
+
+    /// Lets a paused snapshot search the next part of the registry.
+    mutating func resumeSnapshot() { prepared.resume() }
 }
 
 extension JournalChunk {
