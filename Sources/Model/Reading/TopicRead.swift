@@ -133,7 +133,8 @@ package struct TopicPage: Sendable {
     /// How far the read has got in this node's log, as a local sequence number. In the mode `following`, pass it as
     /// `after` in the next read. In all other modes, it is the end of the log at the time of the read.
     package var reached: UInt64
-    /// Whether there are more matching messages.
+    /// Whether there are more matching messages. In the mode `following`, it means only that the read has not reached
+    /// the end: this page and the next ones can be empty.
     package var more: Bool
     /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
     /// read asked for these numbers.

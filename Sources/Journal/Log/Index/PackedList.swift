@@ -81,6 +81,28 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return ranges.joined()
     }
 
+    /// The longest prefix of `range` that lies in blocks which `matches` accepts. Unpacks no element.
+    func prefix(of range: Range<Int>, inBlocksWhere matches: (PackedBlock) -> Bool) -> Range<Int> {
+        var end = range.lowerBound
+        while end < Swift.min(range.upperBound, packed.count) {
+            let (numbers, rows) = blocks[locate(end).block]
+            guard matches(rows) else { break }
+            end = Swift.min(range.upperBound, numbers.upperBound - packed.lowerBound)
+        }
+        return range.lowerBound..<end
+    }
+
+    /// The longest suffix of `range` that lies in blocks which `matches` accepts. Unpacks no element.
+    func suffix(of range: Range<Int>, inBlocksWhere matches: (PackedBlock) -> Bool) -> Range<Int> {
+        var start = range.upperBound
+        while start > range.lowerBound, start <= packed.count {
+            let (numbers, rows) = blocks[locate(start - 1).block]
+            guard matches(rows) else { break }
+            start = Swift.max(range.lowerBound, numbers.lowerBound - packed.lowerBound)
+        }
+        return start..<range.upperBound
+    }
+
     /// Whether `mayMatch` accepts a block, or `matches` accepts an element that is not in a block yet.
     func mayContain(inBlocksWhere mayMatch: (PackedBlock) -> Bool, matches: (Element) -> Bool) -> Bool {
         blocks.contains { mayMatch($0.rows) } || tail.contains(where: matches)

@@ -239,6 +239,25 @@ struct PartitionIndex: Sendable {
             })
     }
 
+    /// The entries at the start of `range` that a reader can skip without unpacking them. All of them have expired, and
+    /// none is damaged. The check uses whole blocks, so more expired entries can follow.
+    func expiredPrefix(of range: Range<Int>, at now: WallTime) -> Range<Int> {
+        storage.prefix(of: range) { Self.isExpiredAndUndamaged($0, at: now) }
+    }
+
+    /// Like ``expiredPrefix(of:at:)``, but at the end of `range`.
+    func expiredSuffix(of range: Range<Int>, at now: WallTime) -> Range<Int> {
+        storage.suffix(of: range) { Self.isExpiredAndUndamaged($0, at: now) }
+    }
+
+    private static func isExpiredAndUndamaged(_ block: PackedBlock, at now: WallTime) -> Bool {
+        let (flags, damaged) = (block.bounds(ofColumn: Entry.Column.flags), UInt64(Entry.Flags.damaged.rawValue))
+        // If both bounds agree in this bit and all higher bits, so does every value between them.
+        let isUndamaged = flags.lowerBound & damaged == 0 && flags.lowerBound ^ flags.upperBound < damaged
+        return isUndamaged
+            && block.bounds(ofColumn: Entry.Column.expiry).upperBound <= Entry.column(ofExpiry: now.milliseconds)
+    }
+
     /// Binary search: the index of the first entry for which `isAfter` returns true, or `count` if there is none.
     /// `isAfter` must also return true for all later entries.
     func firstIndex(where isAfter: (Entry) -> Bool) -> Int {

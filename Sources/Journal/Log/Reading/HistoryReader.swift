@@ -12,6 +12,8 @@ struct HistoryReader {
     private var next: [Int]
     private let end: [Int]
     private var begin: [Int] = []
+    /// For each partition number, the latest run of expired entries that the reader has skipped in one step.
+    private var skipped: [Int: Range<Int>] = [:]
     private var page = TopicPage()
 
     /// - Parameters:
@@ -54,6 +56,7 @@ struct HistoryReader {
                 let isHidden = isHiddenFromViewer(entry)
                 guard limits.hasRoom(for: isHidden ? 0 : entry.pageCost) else {
                     page.more = true
+                    undoSkips(beyond: Stamp(time: entry.time, origin: topic.partitions[number].partition.origin))
                     break
                 }
                 if isHidden {
@@ -64,8 +67,10 @@ struct HistoryReader {
                     damaged.append((number, entry.sequence))
                     reportLost(entry, in: number)
                 }
-            } else if entry.flags.contains(.damaged) {
-                reportLost(entry, in: number)
+            } else {
+                reader.countSkip()
+                if entry.isExpired(at: now), skipExpiredBlocks(in: number) { continue }
+                if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
             next[number] += start == nil ? -1 : 1
         }
@@ -81,6 +86,31 @@ struct HistoryReader {
             page.cursor.advance(partition.partition, to: isAtEnd ? partition.head : partition[next[number]].offset - 1)
         }
         return page
+    }
+
+    /// Moves past the blocks of a partition's index in which all entries have expired. Returns whether it has moved.
+    private mutating func skipExpiredBlocks(in number: Int) -> Bool {
+        let partition = topic.partitions[number]
+        let run =
+            start == nil
+            ? partition.expiredSuffix(of: 0..<next[number], at: now)
+            : partition.expiredPrefix(of: next[number]..<end[number], at: now)
+        guard !run.isEmpty else { return false }
+        next[number] = start == nil ? run.lowerBound : run.upperBound
+        skipped[number] = run
+        return true
+    }
+
+    /// Moves back in each partition where a skip has passed `stamp`, at which the page ends. Otherwise the page's
+    /// cursor and gaps would depend on how the index is split into blocks.
+    private mutating func undoSkips(beyond stamp: Stamp) {
+        for (number, run) in skipped where next[number] == (start == nil ? run.lowerBound : run.upperBound) {
+            let partition = topic.partitions[number]
+            let origin = partition.partition.origin
+            guard origin != stamp.origin else { continue }
+            let index = partition.firstIndex { Stamp(time: $0.time, origin: origin) > stamp }
+            next[number] = min(max(index, run.lowerBound), run.upperBound)
+        }
     }
 
     private mutating func reportLost(_ entry: Entry, in number: Int) {

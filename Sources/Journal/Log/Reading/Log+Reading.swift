@@ -37,7 +37,8 @@ extension Log {
         switch read.mode {
         case .following(let cursor, let after, _):
             page = try SubscriberReader(
-                topic: topic, cursor: cursor, after: after, now: now, limits: PageLimits(read),
+                topic: topic, cursor: cursor, after: after, now: now,
+                limits: PageLimits(read, skipLimit: settings.skipLimit),
                 isForGroup: read.isForGroup, only: read.partition, numbers: numbers(for: read, in: topic)
             )
             .page(with: &reader, damaged: &damaged)
@@ -79,7 +80,7 @@ extension Log {
             }
             topics[key] = topic
         }
-        let ticket = PageTicket(page: page, items: reader.items)
+        let ticket = PageTicket(page: page, items: reader.items, skipCount: reader.skipCount)
         if read.waitsForRepairs, repairs.isPending, isLacking(ticket, of: read) { return nil }
         return ticket
     }
@@ -125,14 +126,18 @@ extension Log {
 struct PageLimits {
     private let messages: Int
     private let bytes: Int
+    private let skipLimit: Int
     private var usedMessages = 0
     private var usedBytes = 0
     /// Whether the reader may return a page that is not full, in order to limit the number of disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameter count: the exact number of messages to put in the page, if that many exist and fit in its byte
-    ///   limit. Pass nil to use the message limit of `read`.
-    init(_ read: TopicRead, exactly count: Int? = nil) {
+    /// - Parameters:
+    ///   - count: the exact number of messages to put in the page, if that many exist and fit in its byte limit. Pass
+    ///     nil to use the message limit of `read`.
+    ///   - skipLimit: see ``LogSettings/skipLimit``. Set it only if the caller continues after an empty page.
+    init(_ read: TopicRead, exactly count: Int? = nil, skipLimit: Int = .max) {
+        self.skipLimit = max(1, skipLimit)
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil
         bytes = read.byteLimit
@@ -142,6 +147,9 @@ struct PageLimits {
     func hasRoom(for size: UInt32) -> Bool {
         usedMessages == 0 || (usedMessages < messages && usedBytes + Int(size) <= bytes)
     }
+
+    /// Whether the reader may skip another index entry after it has skipped `count` of them.
+    func allowsSkip(after count: Int) -> Bool { count < skipLimit }
 
     mutating func countMessage(_ size: UInt32) {
         usedMessages += 1

@@ -6,6 +6,8 @@ package struct PageTicket: Sendable {
     /// The page without its messages.
     let page: TopicPage
     let items: [RecordReader.Item]
+    /// How many expired, hidden or damaged index entries the read has examined one by one.
+    package let skipCount: Int
 
     /// Whether at least one message must be read from disk because it is not in memory.
     package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }

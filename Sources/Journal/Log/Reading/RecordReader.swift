@@ -20,6 +20,8 @@ struct RecordReader {
     private var segment: (number: UInt32, name: String, size: Int) = (0, "", 0)
     private var window = FrameWindow()
     private(set) var items: [Item] = []
+    /// See ``PageTicket/skipCount``.
+    private(set) var skipCount = 0
 
     /// Whether this reader has reached its limit of 32 disk reads. Each one covers up to `windowSize` bytes, or one
     /// larger record.
@@ -42,6 +44,8 @@ struct RecordReader {
         items.append(item)
         return true
     }
+
+    mutating func countSkip() { skipCount += 1 }
 
     mutating func reverse() { items.reverse() }
 

@@ -95,6 +95,11 @@ struct SubscriberReader {
                     damaged.append((number, entry.sequence))
                 }
             } else {
+                guard limits.allowsSkip(after: reader.skipCount) else {
+                    page.more = true
+                    break
+                }
+                reader.countSkip()
                 reportGap(of: index, before: entry.offset)
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
