@@ -56,6 +56,36 @@ struct WildcardSetupTests {
         expectBacklog(of: name, since: .cursors([topic(name): Cursor()]), oldMask: .ownerOnly)
     }
 
+    @Test("sends no more than the last messages of a topic that becomes readable at any moment", arguments: ends)
+    func lateRightWithCount(name: String) {
+        for stepCount in 0... {
+            let (bench, client) = makeBench(with: name, mask: .ownerOnly)
+            bench.send(.follow("t/#", since: .start(.last(1))), from: client)
+            let isUnfinished = (0..<stepCount).allSatisfy { _ in bench.workOnce() }
+            setMask(.standard, of: name, bench)
+            bench.publish(name, "3")
+            bench.deliver()
+            let received: [Substring] = payloads(in: bench.lines(client))
+            #expect(received == ["2", "3"] || received == ["3"], "the mask changed after \(stepCount) steps")
+            guard isUnfinished else { return }
+        }
+    }
+
+    @Test("starts at the first message of a topic that is created at any moment", arguments: ends)
+    func lateTopic(name: String) {
+        for stepCount in 0... {
+            let (bench, client) = makeBench(with: "other", mask: .standard)
+            bench.send(.follow("t/#", since: .start(.last(2))), from: client)
+            let isUnfinished = (0..<stepCount).allSatisfy { _ in bench.workOnce() }
+            bench.create(name)
+            for payload in ["1", "2"] { bench.publish(name, payload) }
+            bench.deliver()
+            bench.runUntilIdle()
+            #expect(payloads(in: bench.lines(client)) == ["1", "2"], "the topic was created after \(stepCount) steps")
+            guard isUnfinished else { return }
+        }
+    }
+
     @Test("does not resume at the same cursor again when a right is revoked and given back")
     func usedCursor() {
         for stepCount in 0... {

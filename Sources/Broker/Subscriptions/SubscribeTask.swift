@@ -23,6 +23,8 @@ package struct SubscribeTask: GroupJoining {
     let group: Command.GroupOptions?
     let holdsInterest: Bool
     let channel: ChannelOptions
+    /// The value of ``Topics/insertionCount`` when the request arrived. Identifies the topics that were created since.
+    let topicInsertionCount: UInt32
     /// Whether the queue group's record is stored on a majority of the replicas.
     var isGroupRecorded = false
     /// The topic's generation when this task started to join a queue group with acknowledgements; nil for other

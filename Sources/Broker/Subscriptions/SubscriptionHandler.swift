@@ -125,7 +125,8 @@ final class SubscriptionHandler {
             connection: connection, reference: reference, commandNumber: commandNumber, filter: filter,
             selector: selector, since: since, entryCount: entries, snapshot: command.snapshot,
             presence: command.presence, responds: command.responds, group: command.group, holdsInterest: needsInterest,
-            channel: channel, isAnnounced: !command.responds && !command.joinsGroup)
+            channel: channel, topicInsertionCount: context.topics.insertionCount,
+            isAnnounced: !command.responds && !command.joinsGroup)
         let id = turn.nextNumber()
         if needsInterest {
             let isPrivate = hidesSubscribers(of: filter, from: sessionIndex)

@@ -98,6 +98,15 @@ final class SubscriptionLifecycle {
         return TopicPage(cursor: cursor.trimmed)
     }
 
+    /// Returns where a wildcard subscription that is being set up starts in a topic; nil to deliver only new messages.
+    ///
+    /// The log was not asked about a topic that became readable after the lookup. With `last` or `time`, the start in
+    /// such a topic is unknown. But a topic that was created after the request is new, so the client gets all of it.
+    func wildcardStart(of task: SubscribeTask, _ topic: TopicIndex) -> TopicPage? {
+        let isNew = context.topics.wasInserted(topic, since: task.topicInsertionCount)
+        return isNew || task.knowsStart(in: context.topics[topic].definition) ? page(of: task, topic) : nil
+    }
+
     func activationRefusal(
         _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex, at now: MonotonicTime
     ) -> Refusal? {
@@ -194,7 +203,7 @@ final class SubscriptionLifecycle {
         let startCursor = removePendingCursor(for: name, from: filters, sessionIndex)
         // A subscription that is being set up skips the topics that are already gathered, so apply its start here.
         if isHeld, !isNew, startCursor == nil, let task = topicWork[activationOf: connection]?.task,
-            task.knowsStart(in: context.topics[topic].definition), let page = page(of: task, topic)
+            let page = wildcardStart(of: task, topic)
         {
             return feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         }

@@ -271,7 +271,7 @@ final class TopicWorker {
         // The part that has started the feed also reports its cursor.
         if isStarted, task.isPart { return }
         guard topicWork[existingActivationOf: task.connection].gather(topic) else { return }
-        if !isStarted, let page = subscriptionLifecycle.page(of: task, topic) {
+        if !isStarted, let page = subscriptionLifecycle.wildcardStart(of: task, topic) {
             feeds.followTopic(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if context.sessions[sessionIndex].feeds[topic] == nil {
             feeds.holdReader(sessionIndex, topic, &turn)

@@ -27,6 +27,8 @@ package struct TopicState {
     /// The most memory that the readers and the key of one row have needed, in bytes. A tiny write can inherit these
     /// readers. The value is rounded down to whole KiB, so that it reveals little about hidden rows.
     private(set) var rowOverhead: UInt16 = 0
+    /// The value of ``Topics/insertionCount`` just before this loop added the topic. 32 bits fit into the padding.
+    let insertionNumber: UInt32
 
     var name: TopicName { definition.name }
 
@@ -35,8 +37,9 @@ package struct TopicState {
     /// Without inlining, Swift would copy the whole `TopicState` to call the getter.
     @inline(__always) var heads: Cursor { delivered.cursor }
 
-    init(_ definition: TopicDefinition, heads: Cursor, lastSequence: UInt64) {
+    init(_ definition: TopicDefinition, heads: Cursor, lastSequence: UInt64, insertionNumber: UInt32) {
         self.definition = definition
+        self.insertionNumber = insertionNumber
         delivered = Heads(heads)
         self.lastSequence = lastSequence
         holdsGroups = definition.name == GroupRecord.topic

@@ -31,6 +31,8 @@ package struct Topics {
     private var freeIndexes: [TopicIndex] = []
     private var freeLists: [ListID] = []
     private var listCount: UInt32 = 0
+    /// How many topics this loop has added, including those that were deleted since. Wraps around.
+    private(set) var insertionCount: UInt32 = 0
     /// The last local sequence number that this loop has delivered.
     package var deliveredThrough: UInt64
     /// The topic creations, changes and deletions that the peers have not confirmed yet.
@@ -141,7 +143,9 @@ package struct Topics {
         precondition(index(of: definition.name) == nil, "a topic is added once")
         names.insert(definition)
         addToCount(of: definition.owner, 1)
-        let state = TopicState(definition, heads: heads, lastSequence: deliveredThrough)
+        let state = TopicState(
+            definition, heads: heads, lastSequence: deliveredThrough, insertionNumber: insertionCount)
+        insertionCount &+= 1
         let topic: TopicIndex
         if let free = freeIndexes.popLast() {
             topic = free
@@ -152,6 +156,11 @@ package struct Topics {
         }
         indexes.insert(topic.rawValue, hash: definition.name.shortHash)
         return topic
+    }
+
+    /// Whether a topic was added after ``insertionCount`` had the value `count`.
+    func wasInserted(_ topic: TopicIndex, since count: UInt32) -> Bool {
+        self[topic].insertionNumber &- count < insertionCount &- count
     }
 
     package mutating func remove(_ topic: TopicIndex) {
