@@ -108,6 +108,46 @@ struct ConsumerTests {
         #expect(bench.lines(client) == (1...1_001).map { "#\($0) \($0)" })
     }
 
+    /// Lets a consumer fall behind, and calls `arrive` during its last read of the log. Returns what the client gets
+    /// after the messages of that read.
+    private func linesAfterCatchUp(_ arrive: () -> Void) throws -> [String] {
+        let client = subscriber(.unacknowledged)
+        bench.congest(client)
+        for number in 1...300 { publish("\(number)") }
+        bench.drain(client)
+        try #require(bench.reads.count == 1)
+        let (id, read) = bench.reads.removeFirst()
+        let page = bench.ledger.read(read)
+        try #require(!page.more)
+        arrive()
+        bench.deliver()
+        bench.answer(id, .success(page))
+        return bench.lines(client).dropFirst(300) + linesWhenIdle(client)
+    }
+
+    private func linesWhenIdle(_ client: ConnectionID) -> [String] {
+        bench.runUntilIdle()
+        return bench.lines(client)
+    }
+
+    @Test("gets a gap for offsets that are skipped while it finishes catching up")
+    func jumpDuringCatchUp() throws {
+        let lines = try linesAfterCatchUp {
+            bench.ledger.publishRemotely(topic("a"), "7")
+            bench.ledger.publishRemotely(topic("a"), "8", lost: 2)
+        }
+        #expect(lines == ["gap a B:2-3 lost", "#301 7", "#302 8"])
+    }
+
+    @Test("gets no gap for a duplicate that arrives while it finishes catching up")
+    func duplicateDuringCatchUp() throws {
+        let lines = try linesAfterCatchUp {
+            bench.ledger.publishRemotely(topic("a"), "7", isSilent: true)
+            bench.ledger.publishRemotely(topic("a"), "8")
+        }
+        #expect(lines == ["#301 8"])
+    }
+
     enum Ending: CaseIterable { case permission, topic, subscription }
 
     @Test("drops a waiting message when its reason ends", arguments: Ending.allCases)

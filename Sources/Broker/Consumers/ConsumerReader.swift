@@ -177,6 +177,12 @@ package struct ConsumerReader {
             rest = recent.filter { item in
                 item.record.message.map { $0.offset > cursor[item.record.partition(of: $0)] } ?? false
             }
+            // A jump in the offsets may need a gap notice too. In a table, it only skips outdated versions of rows.
+            if topics[topic].definition.kind == .stream, topics[topic].definition.durability == .disk,
+                Self.skipsOffsets(rest, after: cursor)
+            {
+                return nil
+            }
         }
         endBacklog(of: name, &topics)
         advance(to: topics[topic].delivered, in: name)
@@ -185,6 +191,18 @@ package struct ConsumerReader {
             cursors.shrinkIfSparse()
         }
         return rest
+    }
+
+    /// Whether an offset is missing between `cursor` and the messages in `items`, or between two of these messages.
+    private static func skipsOffsets(_ items: [Sequenced], after cursor: Cursor) -> Bool {
+        var seen = Heads()
+        for item in items {
+            guard let message = item.record.message else { continue }
+            let partition = item.record.partition(of: message)
+            if message.offset - 1 > max(seen[partition], cursor[partition]) { return true }
+            seen.advance(partition, to: message.offset)
+        }
+        return false
     }
 
     /// Returns where the next read of a topic's backlog starts and ends. Also moves the topic to the back of the queue,
