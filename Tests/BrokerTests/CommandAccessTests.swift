@@ -182,4 +182,29 @@ struct CommandAccessTests {
             #expect(bench.announced().map { $0.prefix(6) } == ["remove"])
         }
     }
+
+    @Test("keeps the backlog of a wildcard when a responder loses only the right to consume", arguments: [true, false])
+    func revocationWithWildcard(mayRead: Bool) {
+        let bench = bench()
+        bench.create("work")
+        let client = bench.open(0, Principal(user: "bob", roles: ["user"]))
+        for command in [Command.follow("#"), .follow("work", responds: true)] {
+            bench.send(command, from: client)
+            _ = bench.announced()
+            bench.runUntilIdle()
+        }
+        bench.publish("work", "1")
+        bench.deliver()
+        _ = bench.lines(client)
+        bench.congest(client)
+        bench.publish("work", "2")
+        let mask = PermissionMask(guest: mayRead ? [.read] : [], owner: .all, group: [])
+        _ = bench.ledger.changeTopic(topic("work"), retention: nil, permission: mask)
+        bench.deliver()
+        bench.drain(client)
+        bench.runUntilIdle()
+        let rest: [String] = mayRead ? ["cursor work {A:1}", "event work A:2 2"] : []
+        #expect(bench.lines(client) == ["ended work PERMISSION_DENIED"] + rest)
+        #expect(bench.announced().map { $0.prefix(6) } == ["remove"])
+    }
 }

@@ -449,7 +449,22 @@ final class SubscriptionLifecycle {
         guard context.sessions[ifOpen: sessionIndex]?.feeds[topic] != nil,
             let refusal = authorizer.followRefusal(sessionIndex, topic)
         else { return }
-        endFeed(sessionIndex, topic, because: refusal, &turn)
+        let name = context.topics[topic].name
+        guard authorizer.readRefusal(sessionIndex, topic) == nil,
+            !context.sessions[sessionIndex].wildcards.matching(name).isEmpty
+        else { return endFeed(sessionIndex, topic, because: refusal, &turn) }
+        // The session has lost only the right to respond or to be in a group. Its wildcards keep their position.
+        removeSubscription(sessionIndex, TopicFilter(name), &turn)
+        let connection = context.sessions[sessionIndex].connection
+        turn.emit(.notify(connection, .subscriptionEnded(name, refusal)))
+        // The right to read may have come from the grant of the removed subscription.
+        guard authorizer.readRefusal(sessionIndex, topic) == nil else { return unfollow(sessionIndex, topic, &turn) }
+        refresh(sessionIndex, topic, &turn)
+        // A client may forget its cursor when a subscription ends. A held feed gets its cursor with the reply.
+        let cursor = feeds.currentCursor(sessionIndex, topic)
+        if !cursor.isEmpty, feeds.reader(sessionIndex, topic)?.isHeld != true {
+            turn.emit(.notify(connection, .cursor(name, cursor)))
+        }
     }
 
     /// Stops delivering a topic to the sessions that have just lost the right to read it. Call this before sending
