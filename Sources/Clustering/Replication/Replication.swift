@@ -211,6 +211,7 @@ package struct Replication {
             if batch[index].changesTopic, !isStandalone { recentDeletions.note(batch[index]) }
             if !isStandalone { publishedTopics.published(batch[index].record) }
         }
+        for index in lanes.indices { lanes[index].updateInterestAnswer(for: batch, ledger: turn.ledger) }
         if tail.end > end || presence.version > presenceVersion { flush(in: &turn) }
     }
 

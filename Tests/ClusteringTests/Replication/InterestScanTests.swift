@@ -81,6 +81,74 @@ struct InterestScanTests {
         #expect(forwarded == 3)
     }
 
+    @Test("looks up only one slice of offsets in each step, even if all topics get messages meanwhile")
+    func boundedLookups() throws {
+        var bench = try makeBench()
+        var totals = [bench.left.ledger.ownLookups]
+        try subscribe("a/#", id: 1, &bench)
+        totals.append(bench.left.ledger.ownLookups)
+        for slice in 1...2 {
+            for number in 0..<25 { try publish("a/\(number)", &bench) }
+            run(slices: slice...slice, &bench)
+            totals.append(bench.left.ledger.ownLookups)
+        }
+        #expect(bench.right.confirmed == [1])
+        let steps: [Int] = zip(totals.dropFirst(), totals).map { $0 - $1 }
+        #expect(steps == [10, 10, 5])
+        let offsets = try (0..<25).map { try lastOffset("a/\($0)", bench) }
+        #expect(offsets == [UInt64?](repeating: 3, count: 25))
+    }
+
+    @Test("confirms with the current offsets, whatever happens to the topics meanwhile", arguments: UInt64(1)...10)
+    func changesDuringScan(seed: UInt64) throws {
+        var random = RandomSource(seed: seed)
+        var bench = try makeBench()
+        // These names are so long that the answer has several parts.
+        let longNames = (0..<200).map { "a/\($0)" + String(repeating: "x", count: 240) }
+        for name in longNames {
+            try create(name, &bench)
+            try publish(name, &bench)
+        }
+        let names = try (longNames + (0..<25).map { "a/\($0)" }).map { try TopicName($0) }
+        try subscribe(seed.isMultiple(of: 2) ? "a/#" : "#", id: 1, &bench)
+        for slice in 1...100 where bench.right.confirmed.isEmpty {
+            for name in names.shuffled(using: &random).prefix(8) {
+                switch Int.random(in: 0..<4, using: &random) {
+                case 0: bench.left.write { _ = $0.destroy(name, at: $1, into: &$2) }
+                case 1: try create(name.text, &bench)
+                default: try publish(name.text, &bench)
+                }
+            }
+            bench.runUntilIdle()
+            run(slices: slice...slice, &bench)
+        }
+        #expect(bench.right.confirmed == [1])
+        let answer = bench.right.ledger.raised
+        let expected = bench.left.ledger.highWatermarks(of: names)
+        let wrong = answer.filter { !expected.contains($0) }
+        let missing = expected.filter { !answer.contains($0) }
+        #expect(wrong.isEmpty && missing.isEmpty)
+    }
+
+    @Test("forwards a message that it learns of only after the scan")
+    func lateMessage() throws {
+        var bench = try makeBench()
+        try subscribe("a/#", id: 1, &bench)
+        run(slices: 1...1, &bench)
+        let ledger = bench.left.ledger
+        let draft = Draft(
+            topic: try TopicName("a/0"), event: "e", key: nil, publisher: "", source: "", messageID: nil,
+            timeToLive: nil, payload: [49])
+        var late: [Sequenced] = []
+        _ = ledger.sequencer.publish(draft, at: ledger.wall, into: &late)
+        run(slices: 2...2, &bench)
+        #expect(bench.right.confirmed == [1])
+        bench.left.act { $0.sequenced(late, in: &$1) }
+        bench.runUntilIdle()
+        let last = try #require(bench.right.sequenced.last)
+        #expect(last.record.message?.offset == 2 && !last.isLost)
+    }
+
     @Test("needs only one more scan for all wildcards that arrive during a scan")
     func merging() throws {
         var bench = try makeBench()

@@ -9,6 +9,10 @@ final class BenchLedger: ReplicaLedger {
     var hasRoom = true
     /// How often `highWatermark(of:)` was called.
     private(set) var lookups = 0
+    /// How many names were passed to `highWatermarks(of:)`.
+    private(set) var ownLookups = 0
+    /// Everything that was passed to `raise(_:)`.
+    private(set) var raised: [HighWatermark] = []
 
     init(node: UInt64) {
         let origin = Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: node * 100))
@@ -28,6 +32,7 @@ final class BenchLedger: ReplicaLedger {
     func skip(_ run: AbsentRange) -> Bool { sequencer.skip(run) }
 
     func raise(_ heads: [HighWatermark]) {
+        raised += heads
         for head in heads { sequencer.raiseHead(of: head.topic, head.partition, to: head.offset, into: &batch) }
     }
 
@@ -39,7 +44,8 @@ final class BenchLedger: ReplicaLedger {
     }
 
     func highWatermarks(of names: [TopicName]) -> [HighWatermark] {
-        names.compactMap { registry.topic($0) }.compactMap { topic in
+        ownLookups += names.count
+        return names.compactMap { registry.topic($0) }.compactMap { topic in
             let partition = Partition(origin: origin, generation: topic.generation)
             let offset = sequencer.heads(of: topic.name)[partition]
             guard topic.durability == .memory, offset > 0 else { return nil }

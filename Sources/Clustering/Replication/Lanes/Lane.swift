@@ -27,6 +27,7 @@ struct Lane {
     var ownInterest = InterestQueue()
     var interest = PeerInterest()
     private var interestUpdates = InterestUpdates()
+    private var interestAnswer = InterestAnswer()
     var digests = DigestComparison()
     /// Which records the peer has, according to its latest report: the position of its newest record in each journal.
     var known = VersionVector()
@@ -166,8 +167,15 @@ struct Lane {
         while let names = interestUpdates.advance(&interest, topics: topics, settings: settings, at: now) {
             let marks: [HighWatermark] = ledger.highWatermarks(of: names)
             let answer: [LaneItem] = LaneItem.interestConfirmed(version: interest.version, highWatermarks: marks)
-            append(answer)
+            append(interestAnswer.items + answer)
+            interestAnswer = InterestAnswer()
         }
+        interestAnswer.add(interestUpdates.drainFound(), ledger: ledger)
+    }
+
+    /// Keeps the offsets current that this node has prepared for its next confirmation. Call it for every batch.
+    mutating func updateInterestAnswer(for batch: [Sequenced], ledger: any ReplicaLedger) {
+        if !interestAnswer.isEmpty { interestAnswer.update(for: batch, ledger: ledger) }
     }
 
     /// Drops this node's copy of the peer's filters, and the queued changes. The next heartbeat reports version 0 to
@@ -175,6 +183,7 @@ struct Lane {
     mutating func dropInterest() {
         interest = PeerInterest()
         interestUpdates = InterestUpdates()
+        interestAnswer = InterestAnswer()
     }
 
     // MARK: Sending

@@ -16,9 +16,12 @@ extension LaneItem {
     /// filters. The items also carry `highWatermarks`. If that list is long, it is split into several items, and only
     /// the last item contains the version.
     static func interestConfirmed(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
-        let parts = ListParts(highWatermarks, limit: partBytes) { $0.topic.text.utf8.count + 34 }
+        let parts = ListParts(highWatermarks, limit: partBytes) { size(of: $0) }
         return parts.map { LaneItem.interestConfirmed(version: $0.isLast ? version : 0, highWatermarks: $0.elements) }
     }
+
+    /// The approximate size of a high watermark in an item, in bytes.
+    static func size(of mark: HighWatermark) -> Int { mark.topic.text.utf8.count + 34 }
 
     /// Returns the items that start a session. They carry `vector`, which says which records this node has synced to
     /// disk. The peer then knows which records it can request.
