@@ -290,7 +290,7 @@ struct SQLatteTranscriptTests {
         #expect(bench.conversation.heldBytes == 0)
     }
 
-    @Test("refuses the subscription changes that wait behind a refused one")
+    @Test("undoes a refused subscription change, and refuses the changes that wait behind it")
     func changesAfterRefusal() {
         let bench = bench()
         _ = bench.send(#"{"type":"subscribe","data":{"events":["schedule_executed","a"]}}"#)
@@ -300,8 +300,23 @@ struct SQLatteTranscriptTests {
         #expect(change("subscribe", "c", bench) == [])
         #expect(bench.requests.count == 1)
         #expect(bench.answer(live("$schedules/#")) == [])
+        #expect(subscriptions(bench) == [##"not ["#"]"##, ##"not ["$schedules/#"]"##])
+        #expect(bench.answer(.refused(.rateLimited)) == [])
+        #expect(bench.answer(.unsubscribed(Self.filter("$schedules/#"))) == [])
         #expect(subscriptions(bench) == [##"["#"] ["anyEvent([\"c\"])"]"##])
         #expect(bench.answer(live("#")) == [answer("subscribed", "c")])
+    }
+
+    @Test("keeps its event types after a refused change")
+    func typesAfterRefusal() {
+        let bench = bench()
+        _ = change("subscribe", "a", bench)
+        _ = bench.answer(live("#"))
+        _ = change("subscribe", "b", bench)
+        _ = bench.answer(.refused(.rateLimited))
+        #expect(change("subscribe", "a", bench) == [answer("subscribed", "a")])
+        #expect(change("unsubscribe", "a", bench) == [])
+        #expect(subscriptions(bench) == [##"not ["#"]"##])
     }
 
     @Test("reports a refused subscription once")

@@ -17,10 +17,17 @@ struct SQLatteSubscriptions {
     /// A client's `subscribe` or `unsubscribe`.
     private struct Change {
         let method: String
+        let before: [SQLatteEventType]
+        let after: [SQLatteEventType]
         let commands: [Command]
-        /// The prepared answer; nil if the client has been sent a refusal instead.
+        /// The prepared answer; nil if the client has been sent a refusal, or has not asked for the change.
         var answer: [UInt8]?
         var replyCount = 0
+
+        init(_ method: String, from before: [SQLatteEventType], to after: [SQLatteEventType], answer: [UInt8]?) {
+            (self.method, self.before, self.after, self.answer) = (method, before, after, answer)
+            commands = SQLatteSubscriptions.commands(from: before, to: after)
+        }
     }
 
     /// The total size of the prepared answers, in bytes.
@@ -56,18 +63,8 @@ struct SQLatteSubscriptions {
         to wanted: [SQLatteEventType], _ method: String, saying text: [UInt8]
     ) throws(Refusal) -> [DialectStep] {
         guard changes.count < Self.changeLimit else { throw .rateLimited }
-        var commands: [Command] = []
-        for filter in [TopicFilter.everything, Self.schedules] {
-            let (before, after) = (Self.names(events, filter), Self.names(wanted, filter))
-            guard before != after else { continue }
-            commands.append(
-                after.isEmpty
-                    ? .unsubscribe([filter])
-                    : .subscribe(Command.Subscribe(filters: [filter], conditions: [.anyEvent(after.map(\.brokerName))]))
-            )
-        }
+        changes.append(Change(method, from: events, to: wanted, answer: text))
         events = wanted
-        changes.append(Change(method: method, commands: commands, answer: text))
         return changes.count == 1 ? startNextChange() : []
     }
 
@@ -79,6 +76,15 @@ struct SQLatteSubscriptions {
         // The batch number tells these replies from the refusals of invalid messages.
         let reference = RequestReference(id: nil, method: next.method, batch: 0)
         return answers + next.commands.map { .request(Request(reference: reference, command: $0)) }
+    }
+
+    private static func commands(from old: [SQLatteEventType], to new: [SQLatteEventType]) -> [Command] {
+        [TopicFilter.everything, schedules].compactMap { filter in
+            let wanted = names(new, filter)
+            guard wanted != names(old, filter) else { return nil }
+            guard !wanted.isEmpty else { return .unsubscribe([filter]) }
+            return .subscribe(Command.Subscribe(filters: [filter], conditions: [.anyEvent(wanted.map(\.brokerName))]))
+        }
     }
 
     private static func names(_ events: [SQLatteEventType], _ filter: TopicFilter) -> [SQLatteEventType] {
@@ -93,12 +99,16 @@ struct SQLatteSubscriptions {
         guard !changes.isEmpty else { return [] }
         var texts: [[UInt8]] = []
         if case .refused(let refusal) = reply, changes[0].answer != nil {
-            // The broker refused one command, but the others may have succeeded. So it is unclear which subscriptions
-            // are active, and the client has to subscribe again. The later changes build on this one, and fail too.
+            // The later changes build on this one, so they fail too.
             texts = changes.map { SQLatteReplies.refusal(refusal, to: $0.method) }
-            events = []
             changes.removeSubrange(1...)
             changes[0].answer = nil
+            let failed = changes[0]
+            events = failed.before
+            // If the change has another command, that one may succeed. Undo it.
+            if failed.commands.count > 1 {
+                changes.append(Change(failed.method, from: failed.after, to: failed.before, answer: nil))
+            }
         }
         changes[0].replyCount += 1
         guard changes[0].replyCount == changes[0].commands.count else { return texts.map(DialectStep.send) }
