@@ -207,4 +207,27 @@ struct CommandAccessTests {
         #expect(bench.lines(client) == ["ended work PERMISSION_DENIED"] + rest)
         #expect(bench.announced().map { $0.prefix(6) } == ["remove"])
     }
+
+    @Test(
+        "delivers the message at which a responder is found to have lost its right to its wildcard",
+        arguments: [[], [Command.Condition.anyEvent(["new-message"])]])
+    func revocationDuringDelivery(conditions: [Command.Condition]) {
+        let bench = bench()
+        // So many topics that the first step of the background check reaches at most one end of the list.
+        let ends = ["a", "z"]
+        for name in [ends[0]] + (0..<3_000).map({ "other/\($0)" }) + [ends[1]] { bench.create(name) }
+        let client = bench.open(0, Principal(user: "bob", roles: ["user"]))
+        for command in [.follow("#", conditions: conditions)] + ends.map({ Command.follow($0, responds: true) }) {
+            bench.send(command, from: client)
+            _ = bench.announced()
+            bench.runUntilIdle()
+        }
+        let claim = TopicNarrowing(read: [filter("#")], write: [], manage: [], consume: [])
+        bench.send(.assume(Principal(user: "bob", roles: ["user"], narrowing: claim)), from: client)
+        #expect(bench.lines(client).count { $0.hasPrefix("ended") } < ends.count)
+        for name in ends { bench.publish(name, "1") }
+        bench.deliver()
+        bench.runUntilIdle()
+        #expect(bench.lines(client).filter { $0.hasPrefix("event") } == ["event a A:1 1", "event z A:1 1"])
+    }
 }

@@ -101,7 +101,7 @@ final class SubscriptionLifecycle {
     /// Returns where a wildcard subscription that is being set up starts in a topic; nil to deliver only new messages.
     ///
     /// The log was not asked about a topic that became readable after the lookup. With `last` or `time`, the start in
-    /// such a topic is unknown. But a topic that was created after the request is new, so the client gets all of it.
+    /// such a topic is unknown. But the client gets all of a topic that this loop has added since the request.
     func wildcardStart(of task: SubscribeTask, _ topic: TopicIndex) -> TopicPage? {
         let isNew = context.topics.wasInserted(topic, since: task.topicInsertionCount)
         return isNew || task.knowsStart(in: context.topics[topic].definition) ? page(of: task, topic) : nil
@@ -368,9 +368,8 @@ final class SubscriptionLifecycle {
         case .reading: break
         case .listed:
             if selectors != nil {
-                let heads = context.topics[topic].heads
-                feeds.move(
-                    sessionIndex, topic, to: .selective(seen: heads, after: context.topics.deliveredThrough), &turn)
+                // Do not start after `deliveredThrough`: during a delivery, it already includes the current message.
+                feeds.move(sessionIndex, topic, to: .selective(seen: context.topics[topic].heads, after: 0), &turn)
             }
         case .selective(let seen, let after): feeds.goLive(sessionIndex, topic, seen: seen, after: after, &turn)
         }
