@@ -5,31 +5,9 @@ import Testing
 
 @Suite("A snapshot of the registry")
 struct RegistrySnapshotTests {
-    @Test("brings a topic before its dead-letter topic")
-    func order() throws {
+    /// Creates the topics on the right node, which then starts to send a snapshot to the left one.
+    private func benchWithSnapshot(of names: [TopicName]) -> LaneBench {
         var bench = LaneBench()
-        let names = [try TopicName("work"), try TopicName("$dead/work")]
-        bench.right.write { sequencer, wall, batch in
-            for name in names {
-                _ = sequencer.create(
-                    name, kind: .stream, durability: .disk, owner: "ann", groups: [], settings: TopicSettings(),
-                    at: wall, into: &batch)
-            }
-        }
-        bench.upgradeRight()
-        bench.runUntilIdle()
-        let chunk = JournalChunk(next: 3, isAtEnd: true, needsSnapshot: true)
-        for (purpose, _) in bench.right.reads { bench.right.act { $0.chunk(chunk, for: purpose, in: &$1) } }
-        bench.runUntilIdle()
-        let received: [TopicName] = bench.left.sequenced.compactMap { $0.transition?.name }
-        #expect(received == names)
-    }
-
-    @Test("searches a large registry in several steps, and keeps the order", arguments: ["rooms", "$dead/rooms"])
-    func steps(prefix: String) throws {
-        var bench = LaneBench()
-        let many: [TopicName] = try (0..<9_000).map { try TopicName("\(prefix)/\($0)") }
-        let names = many + [try TopicName("$dead/work"), try TopicName("work")]
         bench.right.write { sequencer, wall, batch in
             for name in names {
                 _ = sequencer.create(
@@ -42,6 +20,22 @@ struct RegistrySnapshotTests {
         let chunk = JournalChunk(next: UInt64(names.count + 1), isAtEnd: true, needsSnapshot: true)
         for (purpose, _) in bench.right.reads { bench.right.act { $0.chunk(chunk, for: purpose, in: &$1) } }
         bench.runUntilIdle()
+        return bench
+    }
+
+    @Test("brings a topic before its dead-letter topic")
+    func order() throws {
+        let names = [try TopicName("work"), try TopicName("$dead/work")]
+        let bench = benchWithSnapshot(of: names)
+        let received: [TopicName] = bench.left.sequenced.compactMap { $0.transition?.name }
+        #expect(received == names)
+    }
+
+    @Test("searches a large registry in several steps, and keeps the order", arguments: ["rooms", "$dead/rooms"])
+    func steps(prefix: String) throws {
+        let many: [TopicName] = try (0..<9_000).map { try TopicName("\(prefix)/\($0)") }
+        let names = many + [try TopicName("$dead/work"), try TopicName("work")]
+        var bench = benchWithSnapshot(of: names)
         var (now, steps) = (MonotonicTime.zero, 0)
         while bench.left.ledger.registry.liveCount < names.count, steps < 10 {
             now = bench.right.replication.nextDeadline(after: now)
