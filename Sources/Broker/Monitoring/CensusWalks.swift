@@ -7,7 +7,7 @@ import Model
 struct CensusWalks {
     private var walks: Deque<Walk> = []
 
-    /// The maximum number of concurrent walks. The loop does not answer further censuses, so they leave out its node.
+    /// The maximum number of concurrent walks. The loop ignores further censuses, and their results omit this node.
     private static let limit = 256
     /// The maximum number of topics that one round checks for subscribers.
     private static let topicsPerRound = 8_192

@@ -23,7 +23,7 @@ package struct SubscribeTask: GroupJoining {
     let group: Command.GroupOptions?
     let holdsInterest: Bool
     let channel: ChannelOptions
-    /// The value of ``Topics/insertionCount`` when the request arrived. Identifies the topics that were created since.
+    /// The value of ``Topics/insertionCount`` when the request arrived. Identifies the topics that were added since.
     let topicInsertionCount: UInt32
     /// Whether the queue group's record is stored on a majority of the replicas.
     var isGroupRecorded = false
@@ -57,7 +57,7 @@ package struct SubscribeTask: GroupJoining {
     var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && !joinsGroup }
 
     /// A new subscription asks the log where to start in each topic. Returns the log's answer for this topic; nil if
-    /// the topic was created after the subscription asked.
+    /// the topic was created, or became readable, after the subscription asked.
     func resolvedPage(of topic: TopicDefinition) -> TopicPage? {
         guard let found = resolved[topic.name], found.generation == topic.generation else { return nil }
         return found.page

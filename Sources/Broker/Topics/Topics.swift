@@ -112,7 +112,7 @@ package struct Topics {
 
     /// Returns a part of ``followerCounts``. Checks at most `stepLimit` topics, and returns at most `limit` of them.
     ///
-    /// A topic never changes its position. So a series of calls visits it once, even if other topics come and go.
+    /// A topic never changes its position. So a series of calls visits it once, if it exists throughout.
     ///
     /// - Parameter start: 0, or the `next` of the previous call. `next` is nil after the last topic.
     func followerCounts(from start: Int, limit: Int, stepLimit: Int) -> (counts: [TopicName: UInt64], next: Int?) {

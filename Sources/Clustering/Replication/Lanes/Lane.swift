@@ -173,7 +173,7 @@ struct Lane {
         interestAnswer.add(interestUpdates.drainFound(), ledger: ledger)
     }
 
-    /// Keeps the offsets current that this node has prepared for its next confirmation. Call it for every batch.
+    /// Updates the offsets that are prepared for the next confirmation. Call it for every batch.
     mutating func updateInterestAnswer(for batch: [Sequenced], ledger: any ReplicaLedger) {
         if !interestAnswer.isEmpty { interestAnswer.update(for: batch, ledger: ledger) }
     }
