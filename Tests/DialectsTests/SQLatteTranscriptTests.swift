@@ -307,6 +307,21 @@ struct SQLatteTranscriptTests {
         #expect(bench.answer(live("#")) == [answer("subscribed", "c")])
     }
 
+    @Test("limits the waiting changes, and counts their lists of event types as held memory")
+    func waitingChangesAtLimit() {
+        let bench = bench()
+        for number in 0..<100 { #expect(change("subscribe", "\(number)", bench) == []) }
+        #expect(bench.conversation.heldBytes > (1...100).reduce(0, +) * MemoryLayout<String>.stride)
+        #expect(change("unsubscribe", "0", bench) == [])
+        #expect(subscriptions(bench).count == 2)
+        #expect(bench.answer(live("#")) == [answer("subscribed", "0")])
+        // The change beyond the limit is refused, and leaves the others alone.
+        #expect(bench.answer(.refused(.rateLimited)).map { $0.contains("RATE_LIMIT_EXCEEDED") } == [true])
+        let answers = (1..<100).flatMap { _ in bench.answer(live("#")) }
+        #expect(answers.count == 99 && answers.allSatisfy { $0.contains(#""events":["0","#) })
+        #expect(bench.requests.isEmpty && bench.conversation.heldBytes == 0)
+    }
+
     @Test("keeps its event types after a refused change")
     func typesAfterRefusal() {
         let bench = bench()

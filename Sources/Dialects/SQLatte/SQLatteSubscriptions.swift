@@ -19,19 +19,17 @@ struct SQLatteSubscriptions {
         let method: String
         let before: [SQLatteEventType]
         let after: [SQLatteEventType]
-        let commands: [Command]
         /// The prepared answer; nil if the client has been sent a refusal, or has not asked for the change.
         var answer: [UInt8]?
         var replyCount = 0
 
-        init(_ method: String, from before: [SQLatteEventType], to after: [SQLatteEventType], answer: [UInt8]?) {
-            (self.method, self.before, self.after, self.answer) = (method, before, after, answer)
-            commands = SQLatteSubscriptions.commands(from: before, to: after)
-        }
+        var commands: [Command] { SQLatteSubscriptions.commands(from: before, to: after) }
+        /// Leaves out `before`, which shares its memory with `after` of the previous change.
+        var heldBytes: Int { (answer?.count ?? 0) + after.count * MemoryLayout<SQLatteEventType>.stride }
     }
 
-    /// The total size of the prepared answers, in bytes.
-    var heldBytes: Int { changes.reduce(0) { $0 + ($1.answer?.count ?? 0) } }
+    /// The approximate memory of the unfinished changes, in bytes.
+    var heldBytes: Int { changes.reduce(0) { $0 + $1.heldBytes } }
 
     var reportsCompletions: Bool { events.contains(.queryCompleted) }
 
@@ -63,15 +61,16 @@ struct SQLatteSubscriptions {
         to wanted: [SQLatteEventType], _ method: String, saying text: [UInt8]
     ) throws(Refusal) -> [DialectStep] {
         guard changes.count < Self.changeLimit else { throw .rateLimited }
-        changes.append(Change(method, from: events, to: wanted, answer: text))
+        changes.append(Change(method: method, before: events, after: wanted, answer: text))
         events = wanted
         return changes.count == 1 ? startNextChange() : []
     }
 
     /// Answers the leading changes that need no command, and sends the commands of the next one to the broker.
     private mutating func startNextChange() -> [DialectStep] {
-        let answers = changes.prefix(while: \.commands.isEmpty).compactMap(\.answer).map(DialectStep.send)
-        changes = Array(changes.drop(while: \.commands.isEmpty))
+        let finished = changes.prefix(while: \.commands.isEmpty)
+        let answers = finished.compactMap(\.answer).map(DialectStep.send)
+        changes = Array(changes.dropFirst(finished.count))
         guard let next = changes.first else { return answers }
         // The batch number tells these replies from the refusals of invalid messages.
         let reference = RequestReference(id: nil, method: next.method, batch: 0)
@@ -107,7 +106,7 @@ struct SQLatteSubscriptions {
             events = failed.before
             // If the change has another command, that one may succeed. Undo it.
             if failed.commands.count > 1 {
-                changes.append(Change(failed.method, from: failed.after, to: failed.before, answer: nil))
+                changes.append(Change(method: failed.method, before: failed.after, after: failed.before))
             }
         }
         changes[0].replyCount += 1
