@@ -91,6 +91,17 @@ package protocol Ledger: AnyObject {
     /// Whether the node is so far above its memory limit that it refuses new messages.
     var isOutOfMemory: Bool { get }
 
+    /// Identifies the current period in which other nodes are short of memory; nil if none is.
+    var peerShortage: UInt64? { get }
+
+    /// Counts data that a user stores outside of topics and rows, if a node is short of memory. Returns false if the
+    /// user may add no more.
+    ///
+    /// - Parameters:
+    ///   - growth: the additional memory in bytes; negative if the data shrinks.
+    ///   - isEssential: whether existing data cannot work without this growth.
+    func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool
+
     /// Why the node takes no content or topic changes from clients; nil if it takes them. After a stall, the node may
     /// not know that a topic has become private.
     var fenceReason: String? { get }
@@ -188,6 +199,12 @@ extension Ledger {
 
     /// By default, a node has no memory limit.
     package var isOutOfMemory: Bool { false }
+
+    /// By default, peers have no memory limit.
+    package var peerShortage: UInt64? { nil }
+
+    /// By default, no node is short of memory.
+    package func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool { true }
 
     /// By default, a disk is never low on space.
     package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? { nil }

@@ -238,10 +238,10 @@ struct ConsumerTests {
         #expect(refusals == [false, true, false, true])
     }
 
-    @Test("can resume on a node that is out of memory, but cannot be created there")
-    func outOfMemory() {
+    @Test("can resume while a node is out of memory, but cannot be created", arguments: [false, true])
+    func outOfMemory(isPeer: Bool) {
         _ = open(0, name: "old")
-        bench.ledger.isOutOfMemory = true
+        (bench.ledger.isOutOfMemory, bench.ledger.isAllowanceUsedUp) = (!isPeer, isPeer)
         let resumed: [String] = bench.lines(open(1, name: "old"))
         let created: [String] = bench.lines(open(2, name: "new"))
         let refusals: [Bool] = [resumed, created].map { lines in lines.contains { $0.hasPrefix("refused") } }

@@ -209,6 +209,13 @@ final class TestLedger: Ledger {
 
     var hasTopicChangeBacklog = false
     var isOutOfMemory = false
+    var peerShortage: UInt64?
+    /// Whether all users have used up what they may add in a shortage of memory.
+    var isAllowanceUsedUp = false
+
+    func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
+        !isAllowanceUsedUp || growth <= 0 || isEssential
+    }
 
     var topicCount: Int { registry.liveCount }
 

@@ -179,6 +179,35 @@ def test_one_user_cannot_fill_the_index_for_everybody(node):
         ada.publish("ada", "others have room")
 
 
+def test_a_full_node_makes_its_peers_limit_their_clients(tmp_path):
+    """The second node has less memory than the first. A fragmented heap has the same effect."""
+    cluster = Cluster(2, *auth_flags(tmp_path, "loops: 1\n"), token=ROOT)
+    large, small = cluster.nodes
+    large.flags += ["--limits-memory-bytes", str(1_024 * MEBIBYTE)]
+    small.flags += ["--limits-memory-bytes", str(48 * MEBIBYTE)]
+    with cluster, live(large, EVE) as eve, live(large, ADA) as ada:
+        topics = [f"stream-{number}" for number in range(10)]
+        for topic in topics:
+            eve.create(topic)
+        eve.create("table", kind="table")
+        assert "a node is short of memory" in fill(large, EVE, "create-topic", {"topicName": "%0220d"})
+        assert f"names={small.name}" in large.log.read_text()
+        with pytest.raises(Refused, match="a node is short of memory"):
+            eve.publish("table", 1, key="new")
+        with pytest.raises(Refused, match="a node is short of memory"):
+            eve.ask("open-consumer", consumer="new", expiry=60_000)
+        assert "another node is short of memory" in fill(large, EVE, "subscribe", {"topicName": "wild/%d/+"})
+        attributes = {"topicName": ",".join(topics), "messageId": "%d", "message": 1}
+        assert "shorten the retention" in fill(large, EVE, "publish", attributes)
+
+        ada.create("ada")
+        ada.subscribe("ada/+")
+        ada.publish("ada", "others have room")
+        small.kill()
+        eventually("the limits end with the node", lambda: accepts(eve, topics[0]))
+        eve.publish("table", 1, key="new")
+
+
 def test_the_size_of_log_files_depends_on_the_memory(node):
     """A compaction builds a whole file in memory."""
     with live(node, EVE) as eve:

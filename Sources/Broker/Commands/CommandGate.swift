@@ -125,7 +125,18 @@ extension Refusal {
     package static let shortOfMemory = Refusal.unavailable(
         "this node is short of memory (limits.memory-bytes): subscribe again later")
 
+    /// The answer to a subscription that other nodes would have to remember while one of them is short of memory.
+    package static let peerIsShortOfMemory = Refusal.unavailable(
+        "another node is short of memory (limits.memory-bytes): end other subscriptions, or subscribe again later")
+
+    /// The answer to a user who keeps adding stored data while a node is short of memory.
+    package static let allowanceUsedUp = Refusal.unavailable(
+        "a node is short of memory, so you cannot add more topics, rows or consumers: delete unused topics and tables, "
+            + "or give the nodes more memory (limits.memory-bytes)")
+
     /// Whether this refusal is due to a brief overload. If so, a retry of the subscription is likely to succeed soon.
     /// Other causes of `unavailable`, such as too many topics or a full disk, can last until an operator steps in.
-    package var isBriefOverload: Bool { self == .shortOfMemory || self == .loopIsBehind }
+    package var isBriefOverload: Bool {
+        self == .shortOfMemory || self == .peerIsShortOfMemory || self == .loopIsBehind
+    }
 }

@@ -304,6 +304,9 @@ final class ConsumerLifecycle {
         if let refusal = chargeJoins(ids, of: consumer, at: turn.now.monotonic) {
             return close(consumer, because: refusal, &turn)
         }
+        if let sessionIndex = context.session(of: consumer), !admitAnnouncements(ids, of: sessionIndex) {
+            return close(consumer, because: .peerIsShortOfMemory, &turn)
+        }
         let isLarge = opened.subscriptions.count * Session.subscriptionBytes > ConsumerLimits.smallBytes
         for subscription in opened.subscriptions {
             if !context.hasMemory(Session.subscriptionBytes), isLarge {
@@ -337,8 +340,20 @@ final class ConsumerLifecycle {
             return refusal
         }
         let limit = context.settings.connections.subscriptions - context.sessions[sessionIndex].subscriptions.count
-        return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
+        let refusal: Refusal? =
+            denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
+        guard refusal == nil, consumer.subscriptions[id] == nil else { return refusal }
+        return admitAnnouncements([id], of: sessionIndex) ? nil : .peerIsShortOfMemory
+    }
+
+    /// See ``ShardContext/admitAnnouncements(_:of:)``. If the client may not learn of other subscribers, the result
+    /// does not depend on whether they use the same filters.
+    private func admitAnnouncements(_ ids: [ConsumerSubscription.ID], of sessionIndex: SessionIndex) -> Bool {
+        let principal = context.sessions[sessionIndex].principal
+        return context.admitAnnouncements(
+            ids.count { needsAnnouncement($0) || context.access.hidesSubscribers(of: $0.filter, from: principal) },
+            of: sessionIndex)
     }
 
     /// Counts the subscriptions that add a group towards their user's rate. The refusal reports a brief overload, so

@@ -44,12 +44,15 @@ package struct Occupancy {
 
     // MARK: This loop's connections
 
+    /// The number of topics in which this loop has subscriptions with the option `counted`.
+    var ownTopicCount: Int { ownCounts.ordinary.topicCount + ownCounts.system.topicCount }
+
     /// Checks a new subscription against the limit on presence entries. Returns nil if it is allowed.
     package func refusal(of options: OccupancyOptions, in name: TopicName, from address: AddressKey) -> Refusal? {
         // Ordinary topics may use only half of the limit. The other half is reserved for system topics, to which only
         // authorized clients can subscribe.
         let limit = topicLimit / (name.isSystem ? 1 : 2)
-        let total = ownCounts.ordinary.topicCount + ownCounts.system.topicCount
+        let total = ownTopicCount
         guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
             !ownCounts.system.contains(name)
         else { return nil }

@@ -333,6 +333,9 @@ package struct Presence {
         return occupancy.refusal(of: options, in: name, from: address)
     }
 
+    /// See ``Occupancy/ownTopicCount``.
+    var countedTopicCount: Int { occupancy.ownTopicCount }
+
     /// Applies a change of a subscription's options. Does nothing for a wildcard subscription, because subscriber
     /// counts never include those.
     package mutating func changeOccupancy(

@@ -138,6 +138,8 @@ final class PresenceHandler {
 
     // MARK: Calls that are passed on to `Presence`
 
+    var countedTopicCount: Int { presence.countedTopicCount }
+
     /// The size of a connection's presence states in bytes.
     func byteCount(of connection: ConnectionID) -> Int { presence.byteCount(of: connection) }
 

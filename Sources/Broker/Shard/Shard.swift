@@ -226,6 +226,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             consumers: consumers, readPermit: { self.authorizer.visibility(of: $0, $1, $2).permit })
     }
 
+    var countedTopicCount: Int { presence.countedTopicCount }
+
     func announcementCounts(of user: String) -> (total: Int, own: Int) {
         let (topicMembers, responders) = (presence.announcements, requests.announcements)
         let (queueGroupMembers, sharers) = (groupMembers.memberships.counts, consumers.groups.counts)

@@ -16,6 +16,9 @@ protocol RecordDeliverer: AnyObject {
 protocol AnnouncementCounter: AnyObject {
     /// Returns the total number of presence entries, and how many of them belong to `user`.
     func announcementCounts(of user: String) -> (total: Int, own: Int)
+
+    /// The number of topics whose subscribers the shard counts for the other nodes.
+    var countedTopicCount: Int { get }
 }
 
 /// What all parts of a shard share: the settings, the ledger, and the tables of sessions, topics and subscriptions.
@@ -52,6 +55,7 @@ package final class ShardContext {
 
     /// See ``admitJoins(_:of:at:)``.
     private var joinRates: UserRates
+    private var announcementAllowance: AnnouncementAllowance
 
     private unowned var recordDeliverer: (any RecordDeliverer)?
     private unowned var announcementCounter: (any AnnouncementCounter)?
@@ -76,6 +80,7 @@ package final class ShardContext {
         joinRates = UserRates(
             perSecond: max(1, Self.joinsPerSecond / location.loops),
             burst: max(Self.joinBurst, settings.presence.perLoop))
+        announcementAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
         sessions = Sessions(settings: settings)
         self.topics = Topics(deliveredThrough: deliveredThrough)
         subscriptions = Subscriptions(interestLimit: settings.interestLimit, loops: location.loops)
@@ -241,11 +246,26 @@ extension ShardContext {
     /// join.
     func admitJoins(_ count: Int, of sessionIndex: SessionIndex, at now: MonotonicTime) -> Bool {
         guard count > 0 else { return true }
-        var user = sessions[sessionIndex].principal.user
-        // Anonymous clients count by address. No token has a user name that starts with `$`.
-        if user.isEmpty { user = "$\(sessions[sessionIndex].address)" }
+        let user = account(of: sessionIndex)
         guard joinRates.debt(of: user, at: now) == .zero else { return false }
         joinRates.charge(count, to: user, at: now)
         return true
+    }
+
+    /// Counts subscriptions that the other nodes must remember, if one of those nodes is short of memory. Returns false
+    /// if the subscriptions must be refused.
+    func admitAnnouncements(_ count: @autoclosure () -> Int, of sessionIndex: SessionIndex) -> Bool {
+        guard let shortage = ledger.peerShortage, case let count = count(), count > 0 else { return true }
+        let entries = announcementCounter.map { $0.announcementCounts(of: "").total + $0.countedTopicCount } ?? 0
+        return announcementAllowance.admit(
+            count, from: account(of: sessionIndex), total: entries + subscriptions.interestCount, shortage: shortage,
+            nodes: ledger.memberCount)
+    }
+
+    /// Whom a session's requests count against. Anonymous clients count by address. No token has a user name that
+    /// starts with `$`.
+    private func account(of sessionIndex: SessionIndex) -> String {
+        let user = sessions[sessionIndex].principal.user
+        return user.isEmpty ? "$\(sessions[sessionIndex].address)" : user
     }
 }

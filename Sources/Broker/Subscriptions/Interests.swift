@@ -43,6 +43,9 @@ package struct Interests {
         unused = PacedQueue(.unusedInterests, loops: loops)
     }
 
+    /// The number of filters that the other nodes keep for this loop.
+    var count: Int { interests.count }
+
     /// The form in which a filter is sent to the other nodes.
     static func announced(_ filter: TopicFilter) -> TopicFilter { filter.widened(afterLevels: announcedLevels) }
 

@@ -107,14 +107,16 @@ final class SubscriptionHandler {
                 throw Refusal.loopIsBehind
             }
             if context.hasControlBacklog(.announcements),
-                consumes || hidesSubscribers(of: filter, from: sessionIndex)
-                    || (mayBeInMemory(filter) && !context.subscriptions.isForwarded(filter))
+                consumes || hidesSubscribers(of: filter, from: sessionIndex) || isNewToPeers(filter, sessionIndex)
             {
                 throw Refusal.loopIsBehind
             }
             if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.hasWildcard || command.filters.count > 1 { try since?.checkForSeveralTopics() }
             if consumes, !context.admitJoins(1, of: sessionIndex, at: turn.now.monotonic) { throw Refusal.rateLimited }
+            guard context.admitAnnouncements(announcementCount(command, filter, sessionIndex), of: sessionIndex) else {
+                throw Refusal.peerIsShortOfMemory
+            }
         } catch {
             monitoring.noteRefusal(of: filter, error, context.sessions[sessionIndex], &turn)
             subscriptionLifecycle.dropUnusedGrant(for: filter, sessionIndex)
@@ -156,6 +158,20 @@ final class SubscriptionHandler {
         guard isMember || isCounted else { return false }
         guard let old = context.sessions[sessionIndex].subscriptions[filter] else { return true }
         return (isMember && old.presence != .member) || (isCounted && !old.occupancy.contains(.counted))
+    }
+
+    /// Whether the other nodes must be asked to forward the messages for this filter. If the session may not learn of
+    /// other subscribers, the answer does not depend on them.
+    private func isNewToPeers(_ filter: TopicFilter, _ sessionIndex: SessionIndex) -> Bool {
+        mayBeInMemory(filter)
+            && (!context.subscriptions.isForwarded(filter) || hidesSubscribers(of: filter, from: sessionIndex))
+    }
+
+    /// About how many entries the other nodes must keep for a subscription.
+    private func announcementCount(_ command: Command.Subscribe, _ filter: TopicFilter, _ sessionIndex: SessionIndex)
+        -> Int
+    {
+        (isNewToPeers(filter, sessionIndex) ? 1 : 0) + (causesPresenceEvent(command, filter, sessionIndex) ? 1 : 0)
     }
 
     private func mayFollow(

@@ -238,6 +238,9 @@ package struct Subscriptions {
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }
 
+    /// See ``Interests/count``.
+    var interestCount: Int { interests.count }
+
     /// Makes a consumer wait until the other nodes confirm that they will forward the messages that it subscribes to.
     mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
 

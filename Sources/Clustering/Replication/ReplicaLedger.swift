@@ -17,6 +17,9 @@ package protocol ReplicaLedger: AnyObject {
     /// already on their way are still admitted.
     var hasRoom: Bool { get }
 
+    /// Whether this node is above its memory limit, and closing connections has not helped.
+    var isShortOfMemory: Bool { get }
+
     /// Skips a range of records that no longer exist. Returns false if this node still lacks records that come before
     /// the range.
     func skip(_ run: AbsentRange) -> Bool
@@ -56,6 +59,9 @@ package protocol ReplicaLedger: AnyObject {
 extension ReplicaLedger {
     /// By default, there is no limit on undelivered records, so there is always room.
     package var hasRoom: Bool { true }
+
+    /// By default, a node has no memory limit.
+    package var isShortOfMemory: Bool { false }
 
     /// Reads the members from `registry`. A type that shares its registry with other threads must provide its own
     /// implementation.

@@ -39,6 +39,9 @@ extension Replication {
             lanes[index].version >= WireVersions.clocks
             && lanes[index].told.markClockSentIfDue(after: settings.clockInterval, at: turn.now)
         if isClockDue { sendUnsequenced([.clock(turn.ledger.wall)], on: index, in: &turn) }
+        if turn.ledger.isShortOfMemory, lanes[index].version >= WireVersions.memoryShortages {
+            sendUnsequenced([.shortOfMemory], on: index, in: &turn)
+        }
         let pulse = LaneItem.pulse(
             digest: digest, interest: lanes[index].interest.version, presence: presence.version(of: lanes[index].peer))
         if isIdle {

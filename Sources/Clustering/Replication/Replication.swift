@@ -24,6 +24,7 @@ package struct Replication {
     var gaps: MemoryGaps
     var presence: PresenceAnnouncements
     var subscribers = SubscriberCounts()
+    var memoryReports = MemoryReports()
     var brokenSeries = BrokenSeries()
     private var replicated: ReplicatedCount
     private var endedRuns = EndedRunAgreement()
@@ -345,6 +346,7 @@ package struct Replication {
             let forcesMismatch = isStalled || needsVector(on: index)
             advance(index, digest: forcesMismatch ? ~digest : digest, in: &turn)
         }
+        memoryReports.expire(in: &turn)
         updateFence(in: &turn)
         watchLanes(in: &turn)
         confirmAnnouncements(in: &turn)

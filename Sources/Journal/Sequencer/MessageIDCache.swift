@@ -23,10 +23,18 @@ struct MessageIDCache {
     /// When the cache is full, it evicts ids early. This is the arrival time of the most recently evicted id; nil if
     /// none was evicted.
     private var lastEviction: HybridTime?
+    /// The lower capacity that applies while the node is short of memory; nil at other times.
+    private var capacityInShortage: Int?
 
     init(settings: SequencerSettings) {
         precondition(settings.capacity > 0, "the capacity of the message id cache must be positive")
         self.settings = settings
+    }
+
+    /// In a shortage, the cache stops growing, because peers keep sending ids. It may still fill a quarter of its
+    /// capacity, so that it keeps recognizing retries.
+    mutating func setShortOfMemory(_ isShort: Bool) {
+        capacityInShortage = isShort ? capacityInShortage ?? max(order.count, settings.capacity / 4, 1) : nil
     }
 
     /// The number of cached ids.
@@ -74,7 +82,7 @@ struct MessageIDCache {
         while let oldest = order.first, !oldest.arrival.isWithin(settings.window, of: arrival) { forget(oldest) }
         // Apply the capacity limit to `order`, because it can grow larger than `messages`. If a client keeps recreating
         // a topic, the same key can be in `order` many times.
-        while order.count > settings.capacity, let oldest = order.first {
+        while order.count > capacityInShortage ?? settings.capacity, let oldest = order.first {
             forget(oldest)
             lastEviction = oldest.arrival
         }

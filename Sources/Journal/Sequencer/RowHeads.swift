@@ -19,7 +19,7 @@ struct RowHeads: Sendable {
     /// See ``SequencerSettings/rows``.
     private let limit: Int
     private var reserveUse: RowReserveUse
-    /// Whether new rows are refused. See ``MemoryPressure``.
+    /// Whether this node is short of memory. See ``MemoryPressure``.
     var isShortOfMemory = false
 
     init(_ tables: [TopicGeneration: [ComposedKey: RowHead]], limit: Int) {
@@ -40,15 +40,21 @@ struct RowHeads: Sendable {
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter original: the receipt of the first attempt, if this publish is a retry of one that another server
-    ///   process accepted; otherwise nil. Such a retry does not overwrite the version from the first attempt.
+    /// - Parameters:
+    ///   - original: the receipt of the first attempt, if this publish is a retry of one that another server process
+    ///     accepted; otherwise nil. Such a retry does not overwrite the version from the first attempt.
+    ///   - shortage: the refusal for a write that needs more memory; nil if only the limit on rows applies.
     mutating func version(
-        of draft: Draft, in table: TopicGeneration, repeating original: Receipt?
+        of draft: Draft, in table: TopicGeneration, repeating original: Receipt?, shortage: SequencerRefusal?
     ) -> Result<Change, SequencerRefusal> {
         guard let key = draft.key.map(ComposedKey.init), let wish = draft.row else { return .failure(.notAStream) }
         let known = tables[table]?[key]
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
+        let noRoom = shortage ?? .rowLimit(limit)
+        func fits(_ version: RowVersion) -> Bool {
+            isEnd || hasRoom(for: version, key: key, after: known, in: table, draft, mayGrow: shortage == nil)
+        }
         if let original {
             // A known message id does not imply a known row: the broker's own ids match whatever the key is. There are
             // then no readers to keep, and the copy would be public.
@@ -64,8 +70,7 @@ struct RowHeads: Sendable {
             var readers = known.flatMap { $0.rank.stamp == stamp ? $0.readers : RowReaders(users: [], groups: []) }
             if case .changed(let given?) = wish.readers, !isEnd { readers = given }
             let copy = RowVersion(revision: 0, readers: readers)
-            guard known?.rank.stamp == stamp || isEnd || hasRoom(for: copy, key: key, after: known, in: table, draft)
-            else { return .failure(noRoom) }
+            guard known?.rank.stamp == stamp || fits(copy) else { return .failure(noRoom) }
             return .success(Change(version: copy, event: event))
         }
         let version: RowVersion
@@ -75,7 +80,7 @@ struct RowHeads: Sendable {
         case .failure(.unknown): return .failure(.rowUnknown)
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
-        guard isEnd || hasRoom(for: version, key: key, after: known, in: table, draft) else { return .failure(noRoom) }
+        guard fits(version) else { return .failure(noRoom) }
         if !isEnd, let known {
             switch wish.readers {
             case .changed: displaced[table]?[key]?.confirm(by: RowHead.writerHash(of: draft.publisher))
@@ -131,21 +136,20 @@ struct RowHeads: Sendable {
         return head.rank.stamp == stamp && head.readers != wanted
     }
 
-    private var noRoom: SequencerRefusal { isShortOfMemory ? .shortOfMemory : .rowLimit(limit) }
-
     private func hasRoom(
-        for version: RowVersion, key: ComposedKey, after known: RowHead?, in table: TopicGeneration, _ draft: Draft
+        for version: RowVersion, key: ComposedKey, after known: RowHead?, in table: TopicGeneration, _ draft: Draft,
+        mayGrow: Bool
     ) -> Bool {
         guard Self.isLimited(table) else { return true }
         let weight = RowSize.weight(key: key.text, readers: version.readers, former: version.former)
         let unused = shrinkage[table]?[key] ?? 0
         let growth = weight - Self.weight(of: known, key: key) - unused
         let excess = count + growth - limit
-        if growth <= 0 || (excess <= 0 && !isShortOfMemory) { return true }
+        if growth <= 0 || (excess <= 0 && mayGrow) { return true }
         // Making a public row private adds a list of readers, so the row may now count as more rows (see ``RowSize``).
         // Allow this even at the row limit, if the count grows by only 1.
         if let known, known.readers == nil, growth == 1, unused == 0 { return true }
-        guard !isShortOfMemory else { return false }
+        guard mayGrow else { return false }
         return reserveUse.allows(growth, by: draft.publisher, excess: excess)
     }
 

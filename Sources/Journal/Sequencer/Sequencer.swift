@@ -36,6 +36,7 @@ package struct Sequencer: Sendable {
     /// creator.
     private var sharedTopics: Set<TopicName> = []
     private var deferredDeletions: DeferredDeletions
+    private var allowances: GrowthAllowances
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
@@ -56,6 +57,7 @@ package struct Sequencer: Sendable {
         deferredDeletions = DeferredDeletions(settings: settings)
         deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
         heldNames = start.heldNames
+        allowances = GrowthAllowances(bytes: settings.allowanceBytes)
         for key in start.heads.keys { earlyGenerations.track(key, in: start.registry) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
@@ -75,7 +77,41 @@ package struct Sequencer: Sendable {
 
     /// Decides which writes the node refuses to save memory.
     package var memoryPressure = MemoryPressure.normal {
-        didSet { rows.isShortOfMemory = memoryPressure != .normal }
+        didSet {
+            rows.isShortOfMemory = memoryPressure != .normal
+            recent.setShortOfMemory(memoryPressure != .normal)
+            if !isAnyNodeShortOfMemory { allowances.reset() }
+        }
+    }
+
+    /// Whether another node has reported that it is short of memory. See ``GrowthAllowances``.
+    package var isPeerShortOfMemory = false {
+        didSet { if !isAnyNodeShortOfMemory { allowances.reset() } }
+    }
+
+    /// Whether this node or a peer is short of memory.
+    package var isAnyNodeShortOfMemory: Bool { isPeerShortOfMemory || memoryPressure != .normal }
+
+    /// Counts data that a user stores outside of topics and rows, if a node is short of memory. Returns false if the
+    /// user may add no more.
+    ///
+    /// - Parameters:
+    ///   - growth: the additional memory in bytes; negative if the data shrinks.
+    ///   - isEssential: whether existing data cannot work without this growth.
+    package mutating func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
+        guard isAnyNodeShortOfMemory else { return true }
+        guard growth <= 0 || allowances.allows(user, nodes: registry.members.count, isEssential: isEssential) else {
+            return false
+        }
+        allowances.charge(growth, to: user)
+        return true
+    }
+
+    /// Why a publisher may not add rows for lack of memory; nil if it may.
+    private func shortageRefusal(of draft: Draft) -> SequencerRefusal? {
+        if memoryPressure != .normal { return .shortOfMemory }
+        guard isPeerShortOfMemory, draft.isOfClient else { return nil }
+        return allowances.allows(draft.publisher, nodes: registry.members.count) ? nil : .allowanceUsedUp
     }
 
     /// The number of message ids that are remembered to recognize duplicates.
@@ -148,7 +184,8 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            switch rows.version(of: draft, in: topicGeneration, repeating: known) {
+            switch rows.version(of: draft, in: topicGeneration, repeating: known, shortage: shortageRefusal(of: draft))
+            {
             case .failure(let refusal): return refuse(draft, to: topic, because: refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
@@ -171,10 +208,14 @@ package struct Sequencer: Sendable {
             diskShares.charge(message.memorySize - (message.formerPayload?.count ?? 0), to: account, at: wall)
         }
         let copyTime = known.map { timeOfCopy(of: $0, at: time) } ?? time
+        let rowsBefore = rows.count
         append(
             .message(message), slot: Slot(of: topic.name), durability: topic.durability, time: copyTime,
             isSilent: known != nil, isEarlierCopy: known.map { copyTime < $0.time } ?? false,
             isSyncDeferred: !draft.isAwaited, into: &batch)
+        if isPeerShortOfMemory, rows.count > rowsBefore, draft.isOfClient {
+            allowances.charge((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.publisher)
+        }
         if let key, let known {
             recent.setDuplicate(of: key, sequence: sequence)
             return .success(known.asRepeat(sequence: sequence))
@@ -275,6 +316,9 @@ package struct Sequencer: Sendable {
             if memoryPressure != .normal { return .failure(.shortOfMemory) }
             if deletedNames?.allows(name, for: owner, in: registry, at: wall) == false {
                 return .failure(.tooManyDeletions)
+            }
+            guard admitGrowth(GrowthAllowances.topicBytes, from: owner, isEssential: false) else {
+                return .failure(.allowanceUsedUp)
             }
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }

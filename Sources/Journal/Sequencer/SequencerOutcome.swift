@@ -24,6 +24,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowLimit(Int)
     /// The node has no memory for another topic or row.
     case shortOfMemory
+    /// Another node is short of memory, and the user may add no more topics or rows (``GrowthAllowances``).
+    case allowanceUsedUp
     /// The node has no memory for any new message (``MemoryPressure/critical``).
     case outOfMemory
     /// The log's index has no memory for another message of this topic.

@@ -99,6 +99,9 @@ package struct SequencerSettings: Sendable {
     /// limit, the node slows down users who delete many topics: they must wait a while before they can create a topic
     /// with a new name.
     package var deletedNameBytes: Int?
+    /// The memory that one user may add in topics, rows and consumers while a node is short of memory, in bytes. It
+    /// applies to the whole cluster. Default 16 MiB.
+    package var allowanceBytes = 16 << 20
 
     package init() {}
 }

@@ -20,6 +20,7 @@
 /// - Version 14: a schedule can have readers.
 /// - Version 15: a node that confirms a private mask reports the topic changes that it holds from all origins.
 /// - Version 16: a node with a full disk gets deletions of topics ahead of the records that it cannot accept.
+/// - Version 17: a node tells its peers that it is short of memory.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -27,7 +28,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...16)
+    package static let spoken = WireVersions(2...17)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -79,6 +80,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let topicWriters: UInt8 = 15
     /// The first version in which a node checks a topic's permissions before it applies a deletion that arrives early.
     package static let earlyDeletions: UInt8 = 16
+    /// The first version in which a node tells its peers that it is short of memory.
+    package static let memoryShortages: UInt8 = 17
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

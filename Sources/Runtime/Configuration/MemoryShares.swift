@@ -83,6 +83,10 @@ package struct MemoryShares {
     package let segmentBytes: Int
     /// The memory for the results that one connection collects: ``FrontSettings/collectedBytes``.
     package let collectedBytes: Int
+    /// What one user may store while a node is short of memory: ``SequencerSettings/allowanceBytes``.
+    package let allowanceBytes: Int
+    /// What one user may announce while a peer is short of memory: ``ShardSettings/announcementAllowance``.
+    package let announcementAllowance: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -127,6 +131,9 @@ package struct MemoryShares {
         groupPositionBytes = min(ShardSettings().consumers.groupPositionBytes, max(bytes / 8 / loops, 8 << 20))
         joinedGroups = max(bytes / loops / Self.bytesPerJoinedGroup, 256)
         peerOrderBytes = bytes / 16
+        // All users together may add four times each allowance. A peer needs about 1 KiB for an announcement.
+        allowanceBytes = bytes / 64
+        announcementAllowance = allowanceBytes / loops / 1_024
         countedTopics = min(ShardSettings().presence.countedTopics, bytes / Self.bytesPerCountedTopic)
         // A response is built and framed in one step, which briefly takes about three times its size. Use whole MiB,
         // because errors name the limit in that unit.

@@ -147,6 +147,8 @@ struct LogLoop: ~Copyable {
     }
 
     private mutating func checkIndex(mayHaveShrunk: Bool) {
+        let isShort = observer.isAnyNodeShortOfMemory
+        indexBudget?.setShortOfMemory(isShort)
         guard let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk) else { return }
         observer.notify(.indexShortage(shortage))
     }

@@ -6,6 +6,13 @@ import Synchronization
 package protocol LogObserver: Sendable {
     /// Called on the log thread.
     func notify(_ notice: LogThread.Notice)
+    /// Whether this node or a peer is short of memory. The log thread asks often, so this must be fast.
+    var isAnyNodeShortOfMemory: Bool { get }
+}
+
+extension LogObserver {
+    /// By default, nodes have no memory limit.
+    package var isAnyNodeShortOfMemory: Bool { false }
 }
 
 /// Runs the node's log on its own thread. More threads do the slow disk work: one syncs, one compacts, and one reads

@@ -37,6 +37,8 @@ extension Engine: ControlPlaneHost {
         ledger.lowestWireVersion.store(version, ordering: .relaxed)
     }
 
+    package func reportPeerShortOfMemory(_ isShort: Bool) { ledger.setPeerShortOfMemory(isShort) }
+
     package func reportConflict() {
         notify(
             .failed(

@@ -22,6 +22,7 @@ extension EngineSettings {
         log.nameHold = configuration.nameHold
         if let shares = configuration.memoryShares {
             (sequencer.rows, sequencer.deletedNameBytes) = (shares.rows, shares.deletedNameBytes)
+            sequencer.allowanceBytes = shares.allowanceBytes
             logThread.indexBytes = shares.indexBytes
             (log.ringsBytes, log.segmentBytes) = (shares.ringsBytes, shares.segmentBytes)
             backlogBytes = shares.backlogBytes

@@ -25,6 +25,8 @@ final class LogMonitor: LogObserver {
     /// Sets the control plane, which is created after the log.
     func connect(control: ControlDriver) { state.withLock { $0.control = control } }
 
+    var isAnyNodeShortOfMemory: Bool { ledger.isShortOfMemory || ledger.peerShortage != nil }
+
     /// Counters of damage and repairs in the log. `pending` is the number of damaged ranges that may still be repaired.
     var repairs: (counters: RepairCounters, pending: Int) { state.withLock { $0.repairs } }
 
@@ -108,8 +110,8 @@ final class LogMonitor: LogObserver {
         }
         logger.warning(
             """
-            the index of the log has used up its share of limits.memory-bytes: the topics of these owners refuse \
-            publishes; shorten their retention, or give the node more memory
+            the index of the log has used up its share of limits.memory-bytes, or a node is short of memory: the \
+            topics of these owners refuse publishes; shorten their retention, or give the nodes more memory
             """,
             metadata: ["owners": "\(owners)"])
     }

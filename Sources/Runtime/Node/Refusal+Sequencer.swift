@@ -41,8 +41,9 @@ extension Refusal {
                     + "try again later, or give the nodes more memory (limits.memory-bytes)")
         case .indexFull:
             self = .unavailable(
-                "this node has no memory to store more messages in topic \"\(topic)\": shorten the retention of "
+                "the nodes have no memory to store more messages in topic \"\(topic)\": shorten the retention of "
                     + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
+        case .allowanceUsedUp: self = .allowanceUsedUp
         case .diskShareUsedUp: self = .diskShareUsedUp
         case .outOfMemory:
             self = .unavailable(

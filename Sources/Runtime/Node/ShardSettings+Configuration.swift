@@ -15,6 +15,7 @@ extension ShardSettings {
             consumers.groupPositionBytes = shares.groupPositionBytes
             requests.bytesPerLoop = shares.loopQueueBytes
             waitingWriteBytes = shares.loopQueueBytes
+            announcementAllowance = shares.announcementAllowance
             peerOrderBytes = shares.peerOrderBytes
             presence.countedTopics = shares.countedTopics
             reads.totalRecentBytes = shares.loopQueueBytes / 2

@@ -61,6 +61,10 @@ package final class SharedLedger: Sendable {
     /// A copy of ``LoopMailboxes/isFullForPeers``. Replication checks this flag for every frame. The copy is atomic, so
     /// the check needs no lock.
     let isFullForPeers = Atomic(false)
+    /// See ``Ledger/peerShortage``; 0 stands for nil. The loops read it for every subscription.
+    private let peerShortageNumber = Atomic<UInt64>(0)
+    /// Whether ``Sequencer/memoryPressure`` is above normal. The log thread reads it in every iteration.
+    private let hasMemoryPressure = Atomic(false)
 
     /// How often the settings of one owner's topics may change while the disk is full. Further changes are refused.
     private static let fullDiskChangeLimit = 1_000
@@ -83,6 +87,8 @@ package final class SharedLedger: Sendable {
         var changesOnFullDisk: [ChangeAccount: Int] = [:]
         /// Why the node has deliberately stopped accepting writes, for example because it is leaving the cluster.
         var closed: String?
+        /// How many periods there have been in which peers were short of memory.
+        var peerShortageCount: UInt64 = 0
     }
 
     /// - Parameters:
@@ -130,7 +136,35 @@ package final class SharedLedger: Sendable {
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
     /// Sets which writes this node refuses to save memory.
-    func setMemoryPressure(_ pressure: MemoryPressure) { state.withLock { $0.sequencer.memoryPressure = pressure } }
+    func setMemoryPressure(_ pressure: MemoryPressure) {
+        state.withLock { $0.sequencer.memoryPressure = pressure }
+        hasMemoryPressure.store(pressure != .normal, ordering: .relaxed)
+    }
+
+    /// Sets whether another node is short of memory. If so, this node limits what its clients add.
+    func setPeerShortOfMemory(_ isShort: Bool) {
+        state.withLock { state in
+            guard isShort != state.sequencer.isPeerShortOfMemory else { return }
+            state.sequencer.isPeerShortOfMemory = isShort
+            if isShort { state.peerShortageCount += 1 }
+            peerShortageNumber.store(isShort ? state.peerShortageCount : 0, ordering: .relaxed)
+        }
+    }
+
+    /// See ``Ledger/peerShortage``.
+    var peerShortage: UInt64? {
+        let number = peerShortageNumber.load(ordering: .relaxed)
+        return number == 0 ? nil : number
+    }
+
+    /// Whether this node is above its memory limit, and closing connections has not helped.
+    var isShortOfMemory: Bool { hasMemoryPressure.load(ordering: .relaxed) }
+
+    /// See ``Ledger/admitGrowth(_:from:isEssential:)``.
+    func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
+        guard isShortOfMemory || peerShortage != nil else { return true }
+        return state.withLock { $0.sequencer.admitGrowth(growth, from: user, isEssential: isEssential) }
+    }
 
     /// Sets which topics refuse new messages from this node's clients. Used when the log's index runs out of memory.
     func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
@@ -448,6 +482,12 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var isOutOfMemory: Bool { shared.read { $0.memoryPressure == .critical } }
 
+    package var peerShortage: UInt64? { shared.peerShortage }
+
+    package func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
+        shared.admitGrowth(growth, from: user, isEssential: isEssential)
+    }
+
     package var isMailboxFilling: Bool { shared.isMailboxFilling(loop) }
 
     package func setWildcardCount(_ count: Int) { shared.setWildcardCount(count, of: loop) }
@@ -511,6 +551,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     }
 
     package var hasRoom: Bool { !shared.isFullForPeers.load(ordering: .relaxed) }
+
+    package var isShortOfMemory: Bool { shared.isShortOfMemory }
 
     package func skip(_ run: AbsentRange) -> Bool {
         guard shared.sequence(from: nil, { sequencer, _ in sequencer.skip(run) }) else { return false }

@@ -7,6 +7,7 @@ final class BenchLedger: ReplicaLedger {
     var sequencer: Sequencer
     var batch: [Sequenced] = []
     var hasRoom = true
+    var isShortOfMemory = false
     /// How often `highWatermark(of:)` was called.
     private(set) var lookups = 0
     /// How many names were passed to `highWatermarks(of:)`.
@@ -80,6 +81,8 @@ struct LaneEnd {
     var cycles = 0
     /// The outages that this node reported to operators.
     var outages: [String] = []
+    /// Each reported list of the peers that are short of memory.
+    var shortages: [[NodeID]] = []
 
     var id: NodeID { ledger.origin.node }
 
@@ -122,6 +125,7 @@ struct LaneEnd {
             case .reconnect: cycles += 1
             case .laneDown: outages.append("down")
             case .laneUp: outages.append("up")
+            case .peersShortOfMemory(let peers): shortages.append(peers)
             case .readRing, .malformed: break
             }
         }

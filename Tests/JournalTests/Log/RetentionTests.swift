@@ -41,6 +41,23 @@ struct RetentionTests {
         #expect([beforeMessages, afterMessages, afterRetention] == [nil, .owners(["ann"]), .nobody])
     }
 
+    @Test("blocks only the owners whose index grows while a node is short of memory")
+    mutating func indexInShortage() throws {
+        var (log, budget) = (try Log.open(storage).log, IndexBudget(limit: 1_000_000))
+        let growing = try TopicName("growing")
+        try log.append([author.creation(), author.creation(growing, owner: "eve")])
+        try log.store((1...5_000).map { author.message(id: "\($0)") })
+        var changes = [budget.update(from: log, mayHaveShrunk: false)]
+        budget.setShortOfMemory(true)
+        changes.append(budget.update(from: log, mayHaveShrunk: false))
+        try log.store((1...200).map { author.message(id: "new\($0)") })
+        try log.store((1...5_000).map { author.message(topic: growing, id: "\($0)") })
+        changes.append(budget.update(from: log, mayHaveShrunk: false))
+        budget.setShortOfMemory(false)
+        changes.append(budget.update(from: log, mayHaveShrunk: false))
+        #expect(changes == [nil, nil, .owners(["eve"]), .nobody])
+    }
+
     @Test("measures the index of many topics in several steps")
     mutating func indexOfManyTopics() throws {
         var (log, budget) = (try Log.open(storage).log, IndexBudget(limit: 1_000))

@@ -95,6 +95,7 @@ final class LoopLedger: Ledger {
         case .rowUnknown: .rowUnknown(topic, "")
         case .rowLimit(let limit): .unavailable("no more than \(limit) rows")
         case .shortOfMemory, .outOfMemory, .indexFull, .tooManyDeletions: .unavailable("no memory")
+        case .allowanceUsedUp: .allowanceUsedUp
         case .diskShareUsedUp: .diskShareUsedUp
         }
     }

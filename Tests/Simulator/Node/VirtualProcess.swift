@@ -252,6 +252,8 @@ package final class VirtualProcess {
         case .reconnect(let peer): world.network.reconnect(from: node.index, to: Self.index(of: peer), at: world.now)
         case .laneDown(let peer): world.logEvent("lane down", node: node.index, peer.rawValue)
         case .laneUp(let peer): world.logEvent("lane up", node: node.index, peer.rawValue)
+        case .peersShortOfMemory:
+            precondition(world.hasFaultyPeer, "seed \(world.seed): virtual nodes have no memory limit")
         case .oversized(let peer, let bytes):
             preconditionFailure("seed \(world.seed): something for \(peer) has \(bytes) bytes")
         case .outdated(let peer, _):

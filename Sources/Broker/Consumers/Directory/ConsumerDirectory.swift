@@ -335,11 +335,11 @@ package struct ConsumerDirectory {
     /// The record of a consumer group counts toward the quota of one user in the group. If that user has no room, the
     /// method charges the record to another user in the group. So one full quota cannot block the whole group.
     private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
-        guard let refusal = table.refusal(of: record, isAdmin: isAdmin) else { return nil }
+        guard let refusal = table.admit(record, isAdmin: isAdmin) else { return nil }
         var moved = record
         for user in usersOfGroups[record.key] ?? [] {
             moved.account = user
-            guard table.refusal(of: moved, isAdmin: false) == nil else { continue }
+            guard table.admit(moved, isAdmin: false) == nil else { continue }
             record = moved
             return nil
         }

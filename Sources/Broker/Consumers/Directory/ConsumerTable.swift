@@ -13,6 +13,8 @@ struct ConsumerTable {
     /// The least number of bytes by which small records may take a user above the limit. It is more than the largest
     /// record, so that one large consumer cannot block the small ones.
     private static let smallestOverdraft = 2 << 20
+    /// The approximate memory that a node needs for a consumer besides its key and its record, in bytes.
+    private static let overhead = 1_024
     private static let creation = TopicCreation(
         name: .consumers, kind: .table, durability: .disk, owner: "$node", groups: [],
         settings: TopicSettings(permission: .ownerOnly))
@@ -65,8 +67,19 @@ struct ConsumerTable {
 
     /// Returns an error if there is no room for the record, and nil otherwise. The cluster limits both the number of
     /// consumers and their total size. A user who is not an admin may use at most half of each limit.
-    func refusal(of record: ConsumerRecord, isAdmin: Bool) -> Refusal? {
+    ///
+    /// While a node is short of memory, a record that is accepted counts towards its user's allowance.
+    func admit(_ record: ConsumerRecord, isAdmin: Bool) -> Refusal? {
         let before = self[record.key]
+        if let refusal = limitRefusal(of: record, replacing: before, isAdmin: isAdmin) { return refusal }
+        let growth: Int =
+            before.map { record.memorySize - $0.memorySize } ?? record.key.memorySize + record.memorySize
+            + Self.overhead
+        let isEssential = before != nil && record.memorySize <= Self.smallRecord
+        return ledger.admitGrowth(growth, from: record.account, isEssential: isEssential) ? nil : .allowanceUsedUp
+    }
+
+    private func limitRefusal(of record: ConsumerRecord, replacing before: ConsumerRecord?, isAdmin: Bool) -> Refusal? {
         let own = isAdmin ? Usage() : usageOfAccounts[record.account] ?? Usage()
         let advice = "and a user can have half of that: close consumers with an expiry of 0, or let them expire"
         if before == nil, usage.count >= limit.count || own.count >= limit.count / 2 {

@@ -62,6 +62,8 @@ package enum LaneItem: Sendable {
     /// Tells the receiver that it need not sync this frame's records to disk at once, because no publisher is waiting
     /// for them. Always the last item of its frame.
     case deferSync
+    /// The sender is above its memory limit. It repeats the item for as long as this lasts.
+    case shortOfMemory
 }
 
 extension LaneItem {
@@ -89,6 +91,7 @@ extension LaneItem {
         case .repair, .repaired: WireVersions.repairs
         case .clock: WireVersions.clocks
         case .deferSync: WireVersions.deferredSyncs
+        case .shortOfMemory: WireVersions.memoryShortages
         default: WireVersions.spoken.lowest
         }
     }

@@ -95,6 +95,7 @@ extension LaneItem {
             writer.u8(21)
             writer.varint(UInt64(clamping: time.milliseconds))
         case .deferSync: writer.u8(23)
+        case .shortOfMemory: writer.u8(26)
         }
     }
 
@@ -158,6 +159,7 @@ extension LaneItem {
             return .record(record.with(.message(message.withFormer(former))))
         case 21: return .clock(WallTime(milliseconds: Int64(clamping: try reader.varint())))
         case 23: return .deferSync
+        case 26: return .shortOfMemory
         default: throw .invalid("lane item kind \(kind)")
         }
     }

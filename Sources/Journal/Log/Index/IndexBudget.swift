@@ -1,7 +1,7 @@
 import Model
 
-/// The topic owners who are blocked because the log's index has reached its memory limit. Their topics refuse new
-/// messages.
+/// The topic owners who are blocked because the log's index has reached its memory limit, or has grown too much while a
+/// node is short of memory. Their topics refuse new messages.
 package enum IndexShortage: Equatable, Sendable {
     /// The index has room.
     case nobody
@@ -37,6 +37,15 @@ package enum IndexShortage: Equatable, Sendable {
         }
     }
 
+    /// Returns a shortage that also blocks `others`.
+    fileprivate func adding(_ others: [String]) -> IndexShortage {
+        switch self {
+        case .nobody: others.isEmpty ? .nobody : .owners(Set(others))
+        case .owners(let owners): .owners(owners.union(others))
+        case .everybody: .everybody
+        }
+    }
+
     /// Whether a topic must refuse new messages. Tables are exempt, because they have their own limit. The node's own
     /// topics are exempt, because the node needs them to keep working. Dead-letter topics are not exempt.
     func stops(_ topic: TopicDefinition) -> Bool {
@@ -54,6 +63,9 @@ package enum IndexShortage: Equatable, Sendable {
 /// Measuring the index requires visiting every topic. The work is split into short steps, so that the log can write and
 /// read in between. After each measurement, this type estimates how many more records fit. It measures again when the
 /// log has appended that many.
+///
+/// While a node of the cluster is short of memory, each owner's part of the index may grow by only 5% of the limit.
+/// Topics whose retention drops as much as they receive keep working.
 package struct IndexBudget: Sendable {
     /// The minimum number of topics that one step visits.
     package static let topicsPerStep = 2_048
@@ -74,6 +86,9 @@ package struct IndexBudget: Sendable {
     /// Whether old messages may have been removed since the last measurement began. If so, the measured size may be too
     /// high.
     private var isOutdated = false
+    private var isAnyNodeShortOfMemory = false
+    /// How many bytes each owner used at the first measurement during a node's shortage of memory; nil before that.
+    private var baseline: [String: Int]?
 
     /// One pass over the topics to add up the memory of their indexes. The pass takes several steps. If a topic is
     /// removed between two steps, the list of topics is reordered, and the pass can miss one. The next pass corrects
@@ -100,6 +115,12 @@ package struct IndexBudget: Sendable {
 
     private var mustRepeat: Bool { isOutdated && shortage != .nobody }
 
+    /// Tells the budget whether this node or a peer is short of memory.
+    package mutating func setShortOfMemory(_ isShort: Bool) {
+        guard isShort != isAnyNodeShortOfMemory else { return }
+        (isAnyNodeShortOfMemory, baseline, nextMeasurement) = (isShort, nil, 0)
+    }
+
     /// Measures how much memory the index uses. A measurement takes several calls, and each call does one step. Between
     /// measurements, a call does nothing.
     ///
@@ -110,26 +131,34 @@ package struct IndexBudget: Sendable {
         if measurement == nil {
             guard log.appendedThrough >= nextMeasurement || mustRepeat else { return nil }
             isOutdated = false
-            measurement = Measurement(usage: shortage == .nobody ? nil : [:])
+            measurement = Measurement(usage: shortage == .nobody && !isAnyNodeShortOfMemory ? nil : [:])
             lastStep = log.appendedThrough
         }
         let appended = Int(UInt32(clamping: log.appendedThrough - min(lastStep, log.appendedThrough)))
         lastStep = log.appendedThrough
         let topicCount = Self.topicsPerStep + appended * Self.topicsPerRecord
         guard var result = advance(by: topicCount, in: log) else { return nil }
-        if result.total > limit, result.usage == nil {
-            // The index is over its limit. Measure again, and this time count the usage of each topic owner.
+        if result.total > limit || isAnyNodeShortOfMemory, result.usage == nil {
+            // Some owners may have to be blocked. Measure again, and this time count the usage of each owner.
             measurement = Measurement(usage: [:])
             guard let withOwners = advance(by: topicCount, in: log) else { return nil }
             result = withOwners
         }
-        let records = max(limit - result.total, limit / 8) / Self.recordBytes + 1
+        let room = isAnyNodeShortOfMemory ? 0 : limit - result.total
+        let records = max(room, limit / 8) / Self.recordBytes + 1
         nextMeasurement = log.appendedThrough.addingWithSaturation(UInt64(records))
         let before = shortage
         shortage =
             result.total > limit
             ? IndexShortage(usage: result.usage ?? [:], tableBytes: result.tableBytes, limit: limit) : .nobody
+        if isAnyNodeShortOfMemory { shortage = shortage.adding(ownersAboveAllowance(result.usage ?? [:])) }
         return shortage == before ? nil : shortage
+    }
+
+    private mutating func ownersAboveAllowance(_ usage: [String: Int]) -> [String] {
+        let baseline = baseline ?? usage
+        self.baseline = baseline
+        return usage.filter { reserve(beyond: limit, forUserWith: $0.value - (baseline[$0.key] ?? 0)) == 0 }.map(\.key)
     }
 
     /// Adds the index sizes of the next `topicCount` topics to the running measurement. Returns the measurement once it

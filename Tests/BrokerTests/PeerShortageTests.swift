@@ -1,0 +1,76 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard whose peer is short of memory")
+struct PeerShortageTests {
+    private let bench: Bench
+    private let eve: ConnectionID
+
+    init() {
+        var settings = ShardSettings()
+        settings.announcementAllowance = 5
+        bench = Bench(settings: settings)
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        for number in 0..<30 { bench.create("disk/\(number)") }
+        eve = bench.open(0, Principal(user: "eve", roles: ["user"]))
+        for number in 0..<30 { bench.send(.follow("old/\(number)/#"), from: eve) }
+        bench.runUntilIdle()
+        bench.ledger.peerShortage = 1
+    }
+
+    /// Sends 30 commands, and returns how many of them were not refused because of the shortage.
+    private func acceptedCount(from client: ConnectionID, _ command: (Int) -> Command) -> Int {
+        _ = bench.lines(client)
+        for number in 0..<30 {
+            bench.send(command(number), from: client)
+            bench.runUntilIdle()
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+            bench.runUntilIdle()
+        }
+        return 30 - bench.lines(client).count { $0.contains("another node is short of memory") }
+    }
+
+    @Test("limits the subscriptions that the peer must remember", arguments: ["wildcard", "member", "responder"])
+    func limitsAnnouncements(kind: String) {
+        let count = acceptedCount(from: eve) { number in
+            kind == "wildcard"
+                ? .follow("new/\(number)/#")
+                : .follow("disk/\(number)", presence: kind == "member" ? .member : .none, responds: kind == "responder")
+        }
+        #expect(count == 5)
+        #expect(acceptedCount(from: eve) { .follow("disk/\($0)") } == 30)
+    }
+
+    @Test("limits the wildcards of a consumer")
+    func limitsConsumers() {
+        let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1)
+        bench.send(.consumer(.open(options)), from: eve)
+        _ = acceptedCount(from: eve) { _ in .ping }
+        let count = acceptedCount(from: eve) { number in
+            .consumer(.subscribe([ConsumerSubscription(.init(filter("new/\(number)/#")), guarantee: .atLeastOnce)]))
+        }
+        #expect(count == 5)
+    }
+
+    @Test("leaves room for other users, but not without limit")
+    func otherUsers() {
+        let counts = (1...5).map { user in
+            let client = bench.open(UInt32(user), Principal(user: "user\(user)", roles: ["user"]))
+            return acceptedCount(from: client) { .follow("new/\(user)/\($0)/#") }
+        }
+        #expect(counts == [5, 5, 5, 5, 0])
+    }
+
+    @Test("lets a user replace subscriptions, and starts again in the next shortage")
+    func countsNetGrowth() {
+        var counts = [acceptedCount(from: eve) { .follow("a/\($0)/#") }]
+        for number in 0..<10 { bench.send(.unsubscribe([filter("old/\(number)/#")]), from: eve) }
+        counts.append(acceptedCount(from: eve) { .follow("b/\($0)/#") })
+        bench.ledger.peerShortage = nil
+        counts.append(acceptedCount(from: eve) { .follow("c/\($0)/#") })
+        bench.ledger.peerShortage = 2
+        counts.append(acceptedCount(from: eve) { .follow("d/\($0)/#") })
+        #expect(counts == [5, 10, 30, 5])
+    }
+}

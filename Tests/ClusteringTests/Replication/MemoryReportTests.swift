@@ -1,0 +1,52 @@
+import Clustering
+import Model
+import Testing
+
+@Suite("A node that is short of memory")
+struct MemoryReportTests {
+    private var now = MonotonicTime.zero
+
+    /// Lets both nodes run for some seconds.
+    private mutating func run(_ bench: inout LaneBench, seconds: Int, losingFramesOfRight isLost: Bool = false) {
+        for _ in 0..<8 * seconds {
+            now = now + .milliseconds(125)
+            bench.left.advance(to: now)
+            bench.right.advance(to: now)
+            bench.deliverRight(at: now)
+            if isLost { bench.right.frames = [] } else { bench.runUntilIdle(at: now) }
+        }
+    }
+
+    @Test("limits its peers until it has recovered or falls silent", arguments: [false, true])
+    mutating func reports(fallsSilent: Bool) {
+        var bench = LaneBench()
+        run(&bench, seconds: 1)
+        #expect(bench.left.shortages.isEmpty)
+        bench.right.ledger.isShortOfMemory = true
+        run(&bench, seconds: 20)
+        #expect(bench.left.shortages == [[bench.right.id]])
+        bench.right.ledger.isShortOfMemory = fallsSilent
+        run(&bench, seconds: 6, losingFramesOfRight: fallsSilent)
+        #expect(bench.left.shortages == [[bench.right.id], []])
+        #expect(bench.right.shortages.isEmpty)
+    }
+
+    @Test("causes one long shortage if it hovers around its limit")
+    mutating func hovers() {
+        var bench = LaneBench()
+        for _ in 0..<10 {
+            bench.right.ledger.isShortOfMemory.toggle()
+            run(&bench, seconds: 2)
+        }
+        #expect(bench.left.shortages == [[bench.right.id]])
+    }
+
+    @Test("does not tell a peer that is too old to read the report")
+    mutating func oldPeer() {
+        var bench = LaneBench(rightVersions: WireVersions(2...16))
+        bench.left.ledger.isShortOfMemory = true
+        run(&bench, seconds: 1)
+        #expect(bench.right.shortages.isEmpty)
+        #expect(bench.right.replication.counters.framesMalformed == 0)
+    }
+}

@@ -1,0 +1,109 @@
+import Journal
+import Model
+import Testing
+
+@Suite("A sequencer whose peer is short of memory")
+struct AllowanceTests {
+    private let wall = WallTime(milliseconds: 1_000_000)
+    private var sequencer: Sequencer
+    private var batch: [Sequenced] = []
+    private var nextName = 0
+
+    init() throws {
+        var settings = SequencerSettings()
+        // Room for 10 topics or 20 rows.
+        (settings.allowanceBytes, settings.capacity) = (20 << 10, 100)
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 10))
+        sequencer = Sequencer(start: SequencerStart(origin: origin), settings: settings)
+        _ = try create("table", kind: .table, owner: "eve")
+        sequencer.isPeerShortOfMemory = true
+    }
+
+    private mutating func create(_ name: String, kind: TopicDefinition.Kind = .stream, owner: String) throws
+        -> SequencerRefusal?
+    {
+        let result = sequencer.create(
+            try TopicName(name), kind: kind, durability: .disk, owner: owner, groups: [], settings: TopicSettings(),
+            at: wall, into: &batch)
+        if case .failure(let refusal) = result { return refusal }
+        return nil
+    }
+
+    private mutating func write(key: String, by user: String, id: String? = nil) throws -> SequencerRefusal? {
+        let draft = Draft(
+            topic: try TopicName("table"), event: "", key: key, publisher: user, source: "s", messageID: id,
+            timeToLive: nil, payload: [49], row: RowDraft(readers: .kept, rights: .all, writer: nil))
+        if case .failure(let refusal) = sequencer.publish(draft, at: wall, into: &batch) { return refusal }
+        return nil
+    }
+
+    /// Tries to create 100 topics, and returns how many were accepted.
+    private mutating func createTopics(of owner: String) throws -> Int {
+        nextName += 100
+        return try (nextName..<nextName + 100).count { try create("t\($0)", owner: owner) == nil }
+    }
+
+    @Test("gives each user an allowance, and four allowances to all users together")
+    mutating func topics() throws {
+        let counts = try ["a", "a", "b", "c", "d", "e"].map { try createTopics(of: $0) }
+        #expect(counts == [10, 0, 10, 10, 10, 0])
+        let refusals = [try create("new", owner: "a"), try create("$groups", owner: "a")]
+        #expect(refusals == [.allowanceUsedUp, nil])
+    }
+
+    @Test("divides the allowance among the members of the cluster")
+    mutating func members() throws {
+        let origin = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 20))
+        var (peer, records) = (Sequencer(start: SequencerStart(origin: origin)), [Sequenced]())
+        peer.introduce(name: "peer", at: wall, into: &records)
+        sequencer.introduce(name: "own", at: wall, into: &batch)
+        _ = sequencer.admit(records[0].record, at: wall, into: &batch)
+        let count = try createTopics(of: "eve")
+        #expect(count == 5)
+    }
+
+    @Test("counts new rows, and keeps accepting changes to existing ones")
+    mutating func rows() throws {
+        let count = try (0..<100).count { try write(key: "\($0)", by: "eve") == nil }
+        #expect(count == 20)
+        let refusals = [
+            try write(key: "new", by: "eve"), try write(key: "0", by: "eve"), try write(key: "new", by: "ada"),
+        ]
+        #expect(refusals == [.allowanceUsedUp, nil, nil])
+    }
+
+    @Test("renews the allowances only after all nodes have had enough memory")
+    mutating func renewal() throws {
+        var counts = [try createTopics(of: "eve")]
+        sequencer.memoryPressure = .high
+        sequencer.memoryPressure = .normal
+        counts.append(try createTopics(of: "eve"))
+        sequencer.isPeerShortOfMemory = false
+        counts.append(try createTopics(of: "eve"))
+        sequencer.isPeerShortOfMemory = true
+        counts.append(try createTopics(of: "eve"))
+        #expect(counts == [10, 0, 100, 10])
+    }
+
+    @Test("counts the net growth of other data, and gives essential growth a second allowance")
+    mutating func otherData() {
+        let full = 20 << 10
+        let steps: [(growth: Int, isEssential: Bool)] = [
+            (-full, false), (full, false), (1, false), (-1, false), (1, false), (full, true), (1, true),
+        ]
+        let answers = steps.map { sequencer.admitGrowth($0.growth, from: "eve", isEssential: $0.isEssential) }
+        #expect(answers == [true, true, false, true, true, true, false])
+    }
+
+    @Test("stops remembering more message ids when its own node is short of memory", arguments: [0, 60])
+    mutating func messageIDs(countBefore: Int) throws {
+        for number in 0..<countBefore { _ = try write(key: "k", by: "eve", id: "old\(number)") }
+        _ = try write(key: "k", by: "eve")
+        sequencer.memoryPressure = .high
+        for number in 0..<100 { _ = try write(key: "k", by: "eve", id: "short\(number)") }
+        #expect(sequencer.recentCount == max(countBefore, 25))
+        sequencer.memoryPressure = .normal
+        for number in 0..<100 { _ = try write(key: "k", by: "eve", id: "new\(number)") }
+        #expect(sequencer.recentCount == 100)
+    }
+}
