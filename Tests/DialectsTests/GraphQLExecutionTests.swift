@@ -109,6 +109,7 @@ struct GraphQLExecutionTests {
             ("query { ...F } fragment F on Query { ...F }", "within itself"),
             ("{ nothing }", "Cannot query field \"nothing\" on type \"Query\"."),
             ("{ topics }", "must have a selection of subfields"),
+            ("{ topics { name } topics }", "must have a selection of subfields"),
             ("{ cluster { name { x } } }", "must not have a selection"),
             ("{ topics(colour: 1) { name } }", "Unknown argument \"colour\""),
             ("{ topic { name } }", "is required, but it was not provided"),

@@ -265,17 +265,17 @@ struct GraphQLValidator {
         guard let result = schema[definition.type.name] else {
             preconditionFailure("the schema refers to an unknown type")
         }
-        let isSelected = fields.contains { !$0.selections.isEmpty }
         if result.fields == nil {
-            guard isSelected else { return }
+            guard fields.contains(where: { !$0.selections.isEmpty }) else { return }
             return try report(
                 "Field \"\(first.name)\" must not have a selection since type \"\(definition.type)\" has no subfields.",
                 first.location)
         }
-        guard isSelected else {
+        // Every repetition needs a selection (GraphQL §5.3.3). Empty ones would cost time that no limit counts.
+        if let bare = fields.first(where: { $0.selections.isEmpty }) {
             return try report(
                 "Field \"\(first.name)\" of type \"\(definition.type)\" must have a selection of subfields.",
-                first.location)
+                bare.location)
         }
         try check(fields.map(\.selections), of: result, depth: depth + 1)
     }
