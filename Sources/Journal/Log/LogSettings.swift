@@ -10,8 +10,8 @@ package struct LogSettings: Sendable {
     /// How many index entries one compaction checks in vain while it searches for expired messages. Default 1,000,000,
     /// which takes about 0.1 s. The next compaction continues the search.
     package var expiryBudget = 1_000_000
-    /// How many expired or hidden index entries one read in the mode `following` skips before it ends its page. Default
-    /// 65,536. The reader continues with the next page.
+    /// How many index entries one step of a read skips, or drops because of retention. Default 65,536. A survey or a
+    /// read in the mode `following` then ends its page. Other reads pause (``ReadProgress``).
     package var skipLimit = 65_536
     /// The maximum number of messages kept for one memory topic. Default 1,000.
     package var ringMessages = 1_000

@@ -400,7 +400,8 @@ struct LogLoop: ~Copyable {
             let start = clocks().monotonic
             switch read {
             case .journal(let scan, let reply, let buffer): answer(scan, from: buffer, reply)
-            case .topic(let topic, let reply, let cancellation): answer(topic, cancellation: cancellation, reply)
+            case .topic(let topic, let reply, let cancellation, let pause):
+                answer(topic, resuming: pause, cancellation: cancellation, reply)
             }
             let end = clocks().monotonic
             reads.charge(end - start, to: read.readClass)
@@ -427,15 +428,16 @@ struct LogLoop: ~Copyable {
     ///   either moved or damaged. A retry reads on the log thread, where nothing can move the message during the read.
     ///   So if the retry fails too, the message is damaged.
     private mutating func answer(
-        _ read: TopicRead, isRetry: Bool = false, cancellation: ReadCancellation? = nil,
-        _ reply: @escaping ReadQueue.Reply<TopicPage>
+        _ read: TopicRead, isRetry: Bool = false, resuming pause: PageTicket.Pause? = nil,
+        cancellation: ReadCancellation? = nil, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {
         let possible = limitedToWritten(read)
         do {
             var page: TopicPage?
             if isRetry {
                 page = try log.read(possible, at: clocks().wall)
-            } else if let ticket = try log.prepareRead(possible, at: clocks().wall) {
+            } else if let ticket = try log.prepareRead(possible, at: clocks().wall, resuming: pause) {
+                if let next = ticket.pause { return reads.add(.topic(read, reply, cancellation, next)) }
                 if ticket.needsDisk { return reads.start(.page(ticket, read, reply)) }
                 page = try ticket.perform(on: log.storage)
             }

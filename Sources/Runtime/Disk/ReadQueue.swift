@@ -5,7 +5,8 @@ import Model
 /// Read requests from clients, from peers and from the node itself.
 ///
 /// The log thread starts one read at a time, and checks for records to write in between. Reads of the same
-/// ``ReadClass`` start in order. The classes get equal shares of the thread's time, so none can starve another.
+/// ``ReadClass`` start in order. A read that pauses goes to the back of its queue. The classes get equal shares of the
+/// thread's time, so none can starve another.
 ///
 /// The queue needs no size limit, because its sources are limited. Each event loop caps the reads of its clients
 /// (``ServiceQueues``), and each peer connection has only a few reads in progress. Reads that wait for a
@@ -14,19 +15,19 @@ struct ReadQueue {
     typealias Reply<Value> = @Sendable (Result<Value, StorageError>) -> Void
 
     enum Read {
-        case topic(TopicRead, Reply<TopicPage>, ReadCancellation?)
+        case topic(TopicRead, Reply<TopicPage>, ReadCancellation?, PageTicket.Pause? = nil)
         case journal(JournalRead, Reply<JournalChunk>, ScanBuffer? = nil)
 
         var readClass: ReadClass {
             switch self {
-            case .topic(let read, _, _): ReadClass(of: read)
+            case .topic(let read, _, _, _): ReadClass(of: read)
             case .journal: .replication
             }
         }
 
         fileprivate func fail(_ error: StorageError) {
             switch self {
-            case .topic(_, let reply, _): reply(.failure(error))
+            case .topic(_, let reply, _, _): reply(.failure(error))
             case .journal(_, let reply, _): reply(.failure(error))
             }
         }
@@ -131,7 +132,7 @@ struct ReadQueue {
         guard now >= nextCancellationCheck else { return }
         nextCancellationCheck = now + .seconds(1)
         for read in exchange(&untilAppended, with: []) {
-            if case .topic(_, _, let cancellation?) = read, cancellation.isCancelled {
+            if case .topic(_, _, let cancellation?, _) = read, cancellation.isCancelled {
                 read.fail(.failed("the read was cancelled"))
             } else {
                 untilAppended.append(read)

@@ -128,10 +128,16 @@ final class QueryTopicReader {
     private func survey(
         _ cursor: Cursor, through: UInt64, from: WallTime? = nil, until: WallTime? = nil, limit: Int
     ) throws(QueryStop) -> SurveyPage {
-        let page = try source.survey(
-            SurveyRead(
-                topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
-                until: until, limit: limit), guardian)
+        var page = SurveyPage(cursor: cursor, through: through)
+        // A page is empty if the log has reached its limit on skipped entries before it found a message.
+        while true {
+            page = try source.survey(
+                SurveyRead(
+                    topic: definition.name, generation: definition.generation, cursor: page.cursor,
+                    through: page.through, from: from, until: until, limit: limit), guardian)
+            guard page.isCutShort, page.locations.isEmpty else { break }
+            try guardian.check()
+        }
         // If the disk rejects writes, some records are not in the log yet, and the page ends before them. Remember
         // where the page ended, so that a live query does not treat those records as already read.
         if page.through < through { self.through = min(self.through, page.through) }

@@ -31,13 +31,23 @@ extension Retention {
 extension Log {
     /// Drops messages, oldest first, until the topic is within its retention limits. Disk topics order messages by
     /// timestamp, then by writer (``Origin``). Memory topics order them by arrival.
-    mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
-        guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
-        enforceRetention(of: definition, at: now)
+    ///
+    /// - Returns: false if the budget has run out, so that more messages may have to be dropped.
+    mutating func enforceRetention(on key: TopicGeneration, at now: WallTime, budget: inout SkipBudget) -> Bool {
+        guard let definition = registry.topic(key.name), definition.generation == key.generation else { return true }
+        enforceRetention(of: definition, at: now, budget: &budget)
+        return !budget.isExhausted
     }
 
-    /// Like ``enforceRetention(on:at:)``, but with the limits of the given definition.
+    /// Applies the limits of the given definition, however many messages this drops.
     mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime) {
+        var budget = SkipBudget(limit: .max)
+        enforceRetention(of: definition, at: now, budget: &budget)
+    }
+
+    /// Applies the limits of the given definition until the budget runs out. A memory topic is small, and ignores the
+    /// budget.
+    mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime, budget: inout SkipBudget) {
         let retention = definition.settings.retention
         guard retention != .unlimited, definition.kind == .stream else { return }
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
@@ -54,8 +64,12 @@ extension Log {
             return shortenRing(at: index, to: retention, oldest: oldest)
         }
         topics[key]?.dropOldest { topic, entry in
-            retention.isExceeded(byMessages: topic.streamCount, bytes: topic.streamBytes)
+            let isExcessive =
+                retention.isExceeded(byMessages: topic.streamCount, bytes: topic.streamBytes)
                 || entry.time.wall.milliseconds < oldest
+            guard isExcessive, !budget.isExhausted else { return false }
+            budget.spend()
+            return true
         } onDrop: {
             dropped.add($0)
         }

@@ -8,7 +8,7 @@ import Model
 /// until elements are removed from the middle. From then on, reading takes logarithmic time.
 package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
-    private static var blockSize: Int { 128 }
+    static var blockSize: Int { 128 }
 
     /// The compressed blocks, each with the range of element numbers that it covers. An element's number is its index
     /// plus `packed.lowerBound`. Removing the first element shifts all indexes, but not the numbers.

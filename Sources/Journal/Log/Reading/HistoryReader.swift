@@ -6,24 +6,33 @@ struct HistoryReader {
     private let start: Cursor?
     private let viewer: Principal?
     private let now: WallTime
-    private var limits: PageLimits
+    private(set) var limits: PageLimits
     /// For each partition, the reader's position as an index into the messages. Going forward, it reads the message at
     /// this index next. Going backward, it reads the one before.
     private var next: [Int]
     private let end: [Int]
     private var begin: [Int] = []
-    /// For each partition number, the latest run of expired entries that the reader has skipped in one step.
-    private var skipped: [Int: Range<Int>] = [:]
     private var page = TopicPage()
+
+    /// What a paused reader needs to continue.
+    struct Position: Sendable {
+        fileprivate let next: Cursor
+        fileprivate let gaps: [Gap]
+    }
+
+    var position: Position {
+        Position(next: topic.cursor(before: next), gaps: page.gaps)
+    }
 
     /// - Parameters:
     ///   - start: where to start reading forward; nil to read the newest messages.
     ///   - until: the latest time that a returned message may have.
     ///   - before: the stamp (time and origin) of a message. Only earlier messages are returned.
+    ///   - through: the messages after this cursor are left out, because they have arrived during a pause.
     ///   - viewer: see ``TopicRead/viewer``.
     init(
-        topic: MessageIndex, start: Cursor?, until: WallTime?, before: Stamp?, viewer: Principal?, now: WallTime,
-        limits: PageLimits
+        topic: MessageIndex, start: Cursor?, until: WallTime?, before: Stamp?, through: Cursor?, viewer: Principal?,
+        now: WallTime, limits: PageLimits
     ) {
         self.topic = topic
         self.start = start
@@ -31,10 +40,11 @@ struct HistoryReader {
         self.now = now
         self.limits = limits
         end = topic.partitions.map { partition in
-            let inTime = until.map { until in partition.firstIndex { $0.time.wall > until } } ?? partition.count
-            guard let before else { return inTime }
+            var end = until.map { until in partition.firstIndex { $0.time.wall > until } } ?? partition.count
+            if let last = through?[partition.partition] { end = min(end, partition.firstIndex { $0.offset > last }) }
+            guard let before else { return end }
             let origin = partition.partition.origin
-            return min(inTime, partition.firstIndex { Stamp(time: $0.time, origin: origin) >= before })
+            return min(end, partition.firstIndex { Stamp(time: $0.time, origin: origin) >= before })
         }
         next = end
         if let start {
@@ -45,9 +55,15 @@ struct HistoryReader {
         begin = next
     }
 
-    consuming func page(
-        with reader: inout RecordReader, damaged: inout [(partition: Int, sequence: UInt64)]
-    ) throws(StorageError) -> TopicPage {
+    mutating func resume(at position: Position) {
+        next = topic.indices(after: position.next)
+        page.gaps = position.gaps
+    }
+
+    /// Returns nil if the budget runs out first. The read can then continue at ``position``.
+    mutating func page(
+        with reader: inout RecordReader, budget: inout SkipBudget, damaged: inout [(partition: Int, sequence: UInt64)]
+    ) throws(StorageError) -> TopicPage? {
         page.cursor = start ?? Cursor()
         // When reading backward, look one message past the end of the page to find out whether more remain.
         while let number = start == nil ? newest() : oldest() {
@@ -68,8 +84,9 @@ struct HistoryReader {
                     reportLost(entry, in: number)
                 }
             } else {
-                reader.countSkip()
-                if entry.isExpired(at: now), skipExpiredBlocks(in: number) { continue }
+                guard !budget.isExhausted else { return nil }
+                budget.spend()
+                if entry.isExpired(at: now), skipExpiredBlocks(in: number, budget: &budget) { continue }
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
             next[number] += start == nil ? -1 : 1
@@ -89,27 +106,30 @@ struct HistoryReader {
     }
 
     /// Moves past the blocks of a partition's index in which all entries have expired. Returns whether it has moved.
-    private mutating func skipExpiredBlocks(in number: Int) -> Bool {
+    /// A block costs as much of the budget as a single entry.
+    private mutating func skipExpiredBlocks(in number: Int, budget: inout SkipBudget) -> Bool {
         let partition = topic.partitions[number]
+        let blockSize = PackedList<Entry>.blockSize
+        let reach = min(budget.remaining, partition.count) * blockSize
         let run =
             start == nil
-            ? partition.expiredSuffix(of: 0..<next[number], at: now)
-            : partition.expiredPrefix(of: next[number]..<end[number], at: now)
+            ? partition.expiredSuffix(of: (0..<next[number]).suffix(reach), at: now)
+            : partition.expiredPrefix(of: (next[number]..<end[number]).prefix(reach), at: now)
         guard !run.isEmpty else { return false }
         next[number] = start == nil ? run.lowerBound : run.upperBound
-        skipped[number] = run
+        budget.spend(run.count / blockSize)
         return true
     }
 
     /// Moves back in each partition where a skip has passed `stamp`, at which the page ends. Otherwise the page's
     /// cursor and gaps would depend on how the index is split into blocks.
     private mutating func undoSkips(beyond stamp: Stamp) {
-        for (number, run) in skipped where next[number] == (start == nil ? run.lowerBound : run.upperBound) {
-            let partition = topic.partitions[number]
+        for (number, partition) in topic.partitions.enumerated() where next[number] != begin[number] {
             let origin = partition.partition.origin
             guard origin != stamp.origin else { continue }
             let index = partition.firstIndex { Stamp(time: $0.time, origin: origin) > stamp }
-            next[number] = min(max(index, run.lowerBound), run.upperBound)
+            next[number] =
+                start == nil ? min(max(index, next[number]), end[number]) : max(min(index, next[number]), begin[number])
         }
     }
 

@@ -10,10 +10,12 @@ extension Log {
     /// Finds where to start a read that uses message numbers (see ``Bookmark``). Does not read any messages.
     ///
     /// - Returns: `page` is empty, and its cursor says where to start. `count` says how many messages to read from
-    ///   there.
+    ///   there. The result is nil if the budget runs out first.
     func start(
-        of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, at now: WallTime
-    ) -> (page: TopicPage, count: Int) {
+        of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, progress: inout ReadProgress,
+        budget: inout SkipBudget
+    ) -> (page: TopicPage, count: Int)? {
+        let now = progress.now
         var page = TopicPage(reached: appendedThrough)
         guard let numbers = numbers(for: read, in: topic) else { return (page, 0) }
         switch numbered.start {
@@ -30,9 +32,12 @@ extension Log {
         }
         page.number = numbers.number(at: appendedThrough)
         guard numbered.isBackward, read.messageLimit > 0 else { return (page, read.messageLimit) }
-        let (first, count) = numbers.page(before: page.cursor, limits: PageLimits(read), at: now)
+        var search = progress.search ?? BackwardSearch(cursor: page.cursor)
+        let first = numbers.startOfPage(&search, limits: &progress.limits, at: now, budget: &budget)
+        progress.search = search
+        guard let first else { return nil }
         page.cursor = first
-        return (page, count)
+        return (page, search.count)
     }
 
     /// Whether the message numbers (see ``Bookmark``) that an earlier process of this node gave out are still valid.

@@ -13,65 +13,40 @@ extension Log {
     /// Reads a topic's retained messages. Returns nil if the read must wait for records to be appended (see
     /// ``isAhead(_:)``) or for damaged messages to be repaired.
     package mutating func read(_ read: TopicRead, at now: WallTime) throws(StorageError) -> TopicPage? {
-        try ticket(for: read, at: now, defersDiskReads: false)?.perform(on: storage)
+        var pause: PageTicket.Pause?
+        while let ticket = try ticket(for: read, at: now, resuming: pause, defersDiskReads: false) {
+            pause = ticket.pause
+            if pause == nil { return try ticket.perform(on: storage) }
+        }
+        return nil
     }
 
     /// Like ``read(_:at:)``, but does not read from the disk. Instead, it returns a ticket that describes the disk
-    /// reads, and the caller performs them.
-    package mutating func prepareRead(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
-        try ticket(for: read, at: now, defersDiskReads: true)
+    /// reads, and the caller performs them. A long read takes several calls: see ``PageTicket/pause``.
+    package mutating func prepareRead(
+        _ read: TopicRead, at now: WallTime, resuming pause: PageTicket.Pause? = nil
+    ) throws(StorageError) -> PageTicket? {
+        try ticket(for: read, at: now, resuming: pause, defersDiskReads: true)
     }
 
     private mutating func ticket(
-        for read: TopicRead, at now: WallTime, defersDiskReads: Bool
+        for read: TopicRead, at now: WallTime, resuming pause: PageTicket.Pause?, defersDiskReads: Bool
     ) throws(StorageError) -> PageTicket? {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
-        enforceRetention(on: key, at: now)
+        var drops = SkipBudget(limit: settings.skipLimit)
+        guard pause?.progress != nil || enforceRetention(on: key, at: now, budget: &drops) else {
+            return PageTicket(page: TopicPage(), items: [], skipCount: drops.used, pause: .init(progress: nil))
+        }
         // Work on a copy of the topic's index. If the read finds damaged messages, they are marked in the copy, and the
         // copy replaces the original.
         var topic = topics[key] ?? topics.empty
-        var page: TopicPage
-        var damaged: [(partition: Int, sequence: UInt64)] = []
-        var reader = RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads)
-        switch read.mode {
-        case .following(let cursor, let after, _):
-            page = try SubscriberReader(
-                topic: topic, cursor: cursor, after: after, now: now,
-                limits: PageLimits(read, skipLimit: settings.skipLimit),
-                isForGroup: read.isForGroup, only: read.partition, numbers: numbers(for: read, in: topic)
-            )
-            .page(with: &reader, damaged: &damaged)
-            if !page.more { page.reached = max(appendedThrough, after) }
-        case .history(let since, let until, let before):
-            let start = since.map { resolve(start: $0, in: topic, read, at: now).cursor }
-            page = try HistoryReader(
-                topic: topic, start: start, until: until, before: before, viewer: read.viewer, now: now,
-                limits: PageLimits(read)
-            )
-            .page(with: &reader, damaged: &damaged)
-            page.reached = appendedThrough
-        case .numbered(let numbered):
-            let (first, count) = start(of: numbered, read, in: topic, at: now)
-            page = first
-            guard count > 0 else { break }
-            page = try SubscriberReader(
-                topic: topic, cursor: first.cursor, after: 0, now: now, limits: PageLimits(read, exactly: count),
-                numbers: numbers(for: read, in: topic)
-            )
-            .page(with: &reader, damaged: &damaged)
-            (page.number, page.reached) = (first.number, first.reached)
-        case .resolve(let start, _):
-            page = resolve(start: start, in: topic, read, at: now)
-            page.forgotten = forgottenPartitions(in: start, generation: read.generation, of: topic)
-            page.reached = appendedThrough
-        case .row(let key, _):
-            page = TopicPage(reached: appendedThrough)
-            guard let row = topic.row(key) else { break }
-            // Never load a hidden row. The wait for the disk would tell the viewer that the key exists.
-            if let viewer = read.viewer, topic.rows.isHidden(row.entry.sequence, from: viewer) { break }
-            if try !reader.add(row.entry) { damaged.append((row.partition, row.entry.sequence)) }
-        }
+        var progress = pause?.progress ?? ReadProgress(now: now, reached: appendedThrough, limits: PageLimits(read))
+        var step = ReadStep(
+            reader: RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads, items: progress.items),
+            budget: SkipBudget(limit: skipLimit(of: read, in: topic)))
+        let page = try advance(read, in: topic, progress: &progress, step: &step)
+        let damaged = step.damaged
         if !damaged.isEmpty {
             for (partition, sequence) in damaged {
                 guard let entry = topic.markDamaged(partition: partition, sequence: sequence) else { continue }
@@ -80,17 +55,100 @@ extension Log {
             }
             topics[key] = topic
         }
-        let ticket = PageTicket(page: page, items: reader.items, skipCount: reader.skipCount)
+        guard let page else {
+            progress.items = step.reader.items
+            progress.end = progress.end ?? topic.cursor(before: topic.partitions.map(\.count))
+            return PageTicket(
+                page: TopicPage(), items: [], skipCount: step.budget.used, pause: .init(progress: progress))
+        }
+        let ticket = PageTicket(page: page, items: step.reader.items, skipCount: step.budget.used)
         if read.waitsForRepairs, repairs.isPending, isLacking(ticket, of: read) { return nil }
         return ticket
     }
 
-    private func resolve(start: ReadStart, in topic: MessageIndex, _ read: TopicRead, at now: WallTime)
-        -> TopicPage
-    {
+    /// A read of a table never pauses, because it could miss a row that is updated during the pause.
+    private func skipLimit(of read: TopicRead, in topic: MessageIndex) -> Int {
+        if case .following = read.mode { return settings.skipLimit }
+        return topic.rows.isEmpty ? settings.skipLimit : .max
+    }
+
+    /// Performs one step of a read. Returns the page without its messages, or nil if the read must pause.
+    private func advance(
+        _ read: TopicRead, in topic: MessageIndex, progress: inout ReadProgress, step: inout ReadStep
+    ) throws(StorageError) -> TopicPage? {
+        switch read.mode {
+        case .following(let cursor, let after, _):
+            var reader = SubscriberReader(
+                topic: topic, cursor: cursor, after: after, now: progress.now, limits: progress.limits,
+                isForGroup: read.isForGroup, only: read.partition, numbers: numbers(for: read, in: topic))
+            var page = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged)
+            if !page.more { page.reached = max(appendedThrough, after) }
+            return page
+        case .history(let since, let until, let before):
+            if let since, progress.page == nil {
+                guard let start = resolve(since, in: topic, read, &progress, &step.budget) else { return nil }
+                progress.page = start
+            }
+            var reader = HistoryReader(
+                topic: topic, start: progress.page?.cursor, until: until, before: before, through: progress.end,
+                viewer: read.viewer, now: progress.now, limits: progress.limits)
+            if let position = progress.history { reader.resume(at: position) }
+            guard var page = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged) else {
+                (progress.history, progress.limits) = (reader.position, reader.limits)
+                return nil
+            }
+            page.reached = progress.reached
+            return page
+        case .numbered(let numbered): return try advance(numbered, read, in: topic, progress: &progress, step: &step)
+        case .resolve(let start, _):
+            guard var page = resolve(start, in: topic, read, &progress, &step.budget) else { return nil }
+            page.forgotten = forgottenPartitions(in: start, generation: read.generation, of: topic)
+            page.reached = progress.reached
+            return page
+        case .row(let key, _):
+            let page = TopicPage(reached: appendedThrough)
+            guard let row = topic.row(key) else { return page }
+            // Never load a hidden row. The wait for the disk would tell the viewer that the key exists.
+            if let viewer = read.viewer, topic.rows.isHidden(row.entry.sequence, from: viewer) { return page }
+            if try !step.reader.add(row.entry) { step.damaged.append((row.partition, row.entry.sequence)) }
+            return page
+        }
+    }
+
+    private func advance(
+        _ numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, progress: inout ReadProgress,
+        step: inout ReadStep
+    ) throws(StorageError) -> TopicPage? {
+        // Messages can be dropped during a pause. A backward read must not fill their places with later messages.
+        let isResumedBackward = progress.search != nil
+        let numbers = numbers(for: read, in: topic)
+        if progress.page == nil {
+            guard let (first, count) = start(of: numbered, read, in: topic, progress: &progress, budget: &step.budget)
+            else { return nil }
+            guard count > 0 else { return first }
+            (progress.page, progress.limits) = (first, PageLimits(read, exactly: count))
+        }
+        var page = progress.page ?? TopicPage()
+        var reader = SubscriberReader(
+            topic: topic, cursor: page.cursor, after: 0, now: progress.now, limits: progress.limits, numbers: numbers,
+            through: isResumedBackward ? progress.search?.newest ?? .max : .max)
+        let part = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged)
+        (page.cursor, page.more) = (part.cursor, part.more)
+        page.reached = numbered.isBackward ? progress.reached : appendedThrough
+        page.gaps += part.gaps
+        page.numbers.merge(part.numbers) { $1 }
+        page.number = numbers?.number(at: page.reached)
+        (progress.page, progress.limits) = (page, reader.limits)
+        return reader.isOutOfBudget ? nil : page
+    }
+
+    private func resolve(
+        _ start: ReadStart, in topic: MessageIndex, _ read: TopicRead, _ progress: inout ReadProgress,
+        _ budget: inout SkipBudget
+    ) -> TopicPage? {
         let isTable = registry.topic(read.topic)?.kind == .table
-        return StartResolver(topic: topic, now: now, generation: read.generation, isTable: isTable).resolve(
-            start: start)
+        return StartResolver(topic: topic, now: progress.now, generation: read.generation, isTable: isTable)
+            .resolve(start: start, search: &progress.search, budget: &budget)
     }
 
     /// Whether messages may be missing from the page because they are damaged and still waiting for repair.
@@ -102,7 +160,8 @@ extension Log {
     /// The number and size of a topic's retained messages.
     package mutating func statistics(of name: TopicName, generation: UInt32, at now: WallTime) -> TopicStatistics {
         let key = TopicGeneration(name: name, generation: generation)
-        enforceRetention(on: key, at: now)
+        var budget = SkipBudget(limit: .max)
+        _ = enforceRetention(on: key, at: now, budget: &budget)
         guard let topic = topics[key] else { return TopicStatistics(messages: 0, bytes: 0) }
         return TopicStatistics(messages: UInt64(topic.count), bytes: topic.bytes, isRestricted: topic.rows.isRestricted)
     }
@@ -122,22 +181,25 @@ extension Log {
     }
 }
 
+/// What one step of a read uses and collects.
+private struct ReadStep {
+    var reader: RecordReader
+    var budget: SkipBudget
+    var damaged: [(partition: Int, sequence: UInt64)] = []
+}
+
 /// The limits of a page of messages, and how full the page is so far.
 struct PageLimits {
     private let messages: Int
     private let bytes: Int
-    private let skipLimit: Int
     private var usedMessages = 0
     private var usedBytes = 0
     /// Whether the reader may return a page that is not full, in order to limit the number of disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameters:
-    ///   - count: the exact number of messages to put in the page, if that many exist and fit in its byte limit. Pass
-    ///     nil to use the message limit of `read`.
-    ///   - skipLimit: see ``LogSettings/skipLimit``. Set it only if the caller continues after an empty page.
-    init(_ read: TopicRead, exactly count: Int? = nil, skipLimit: Int = .max) {
-        self.skipLimit = max(1, skipLimit)
+    /// - Parameter count: the exact number of messages to put in the page, if that many exist and fit in its byte
+    ///   limit. Pass nil to use the message limit of `read`.
+    init(_ read: TopicRead, exactly count: Int? = nil) {
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil
         bytes = read.byteLimit
@@ -147,9 +209,6 @@ struct PageLimits {
     func hasRoom(for size: UInt32) -> Bool {
         usedMessages == 0 || (usedMessages < messages && usedBytes + Int(size) <= bytes)
     }
-
-    /// Whether the reader may skip another index entry after it has skipped `count` of them.
-    func allowsSkip(after count: Int) -> Bool { count < skipLimit }
 
     mutating func countMessage(_ size: UInt32) {
         usedMessages += 1

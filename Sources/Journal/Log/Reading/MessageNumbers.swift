@@ -88,24 +88,30 @@ struct MessageNumbers {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }
 
-    /// Selects the newest messages before `end` that fit into a page. Returns their count, and the cursor just before
-    /// the first of them.
-    func page(before end: Cursor, limits: PageLimits, at now: WallTime) -> (start: Cursor, count: Int) {
-        var (limits, count) = (limits, 0)
-        var next = topic.partitions.map { partition in partition.firstIndex { $0.offset > end[partition.partition] } }
-        var first = UInt64.max
+    /// Counts the newest messages before the cursor of `search` that fit into a page. Returns the cursor just before
+    /// the first of them, or nil if the budget runs out first.
+    func startOfPage(
+        _ search: inout BackwardSearch, limits: inout PageLimits, at now: WallTime, budget: inout SkipBudget
+    ) -> Cursor? {
+        var next = topic.indices(after: search.cursor)
         func last(_ index: Int) -> Entry { topic.partitions[index][next[index] - 1] }
         while let index = next.indices.filter({ next[$0] > 0 }).max(by: { last($0).sequence < last($1).sequence }) {
             let entry = last(index)
             if !entry.isExpired(at: now), entry.flags.isDisjoint(with: [.hiddenFromSubscribers, .damaged]) {
                 guard limits.hasRoom(for: topic.pageCost(of: entry)) else { break }
                 limits.countMessage(topic.pageCost(of: entry))
-                count += 1
+                search.count += 1
+                search.newest = max(search.newest, entry.sequence)
+            } else if budget.isExhausted {
+                search.cursor = topic.cursor(before: next)
+                return nil
+            } else {
+                budget.spend()
             }
-            first = entry.sequence
+            search.oldest = entry.sequence
             next[index] -= 1
         }
-        return (cursor(at: first - 1), count)
+        return cursor(at: search.oldest - 1)
     }
 }
 

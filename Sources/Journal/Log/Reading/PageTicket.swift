@@ -6,8 +6,17 @@ package struct PageTicket: Sendable {
     /// The page without its messages.
     let page: TopicPage
     let items: [RecordReader.Item]
-    /// How many expired, hidden or damaged index entries the read has examined one by one.
+    /// How much of its ``LogSettings/skipLimit`` this step of the read has used.
     package let skipCount: Int
+    /// Set if the read has paused. In that case, do not perform the ticket. Do other work, and then pass this value to
+    /// ``Log/prepareRead(_:at:resuming:)``.
+    package var pause: Pause?
+
+    /// Where a paused read continues.
+    package struct Pause: Sendable {
+        /// Nil if the read is still applying the retention.
+        let progress: ReadProgress?
+    }
 
     /// Whether at least one message must be read from disk because it is not in memory.
     package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }

@@ -19,17 +19,18 @@ struct RecordReader {
     /// The segment of the previous record. The next record is usually in the same one.
     private var segment: (number: UInt32, name: String, size: Int) = (0, "", 0)
     private var window = FrameWindow()
-    private(set) var items: [Item] = []
-    /// See ``PageTicket/skipCount``.
-    private(set) var skipCount = 0
+    private(set) var items: [Item]
 
     /// Whether this reader has reached its limit of 32 disk reads. Each one covers up to `windowSize` bytes, or one
     /// larger record.
     var isExhausted: Bool { window.moves >= 32 }
 
-    /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,
-    ///   it only notes the location.
-    init(log: borrowing Log, ring: RecordBuffer?, defersDiskReads: Bool) {
+    /// - Parameters:
+    ///   - defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory, it only
+    ///     notes the location.
+    ///   - items: what the read has collected before a pause.
+    init(log: borrowing Log, ring: RecordBuffer?, defersDiskReads: Bool, items: [Item] = []) {
+        self.items = items
         cache = log.cache
         segments = log.segments
         storage = log.storage
@@ -44,8 +45,6 @@ struct RecordReader {
         items.append(item)
         return true
     }
-
-    mutating func countSkip() { skipCount += 1 }
 
     mutating func reverse() { items.reverse() }
 

@@ -7,7 +7,8 @@ struct StartResolver {
     let generation: UInt32
     let isTable: Bool
 
-    func resolve(start: ReadStart) -> TopicPage {
+    /// Returns nil if the budget runs out first. To continue, call it again with the same `search`.
+    func resolve(start: ReadStart, search: inout BackwardSearch?, budget: inout SkipBudget) -> TopicPage? {
         var page = TopicPage()
         switch start {
         case .beginning:
@@ -20,10 +21,8 @@ struct StartResolver {
                 page.cursor.advance(partition.partition, to: partition.offset(before: index))
             }
         case .last(let limit):
-            let next = newest(limit)
-            for (number, partition) in topic.partitions.enumerated() {
-                page.cursor.advance(partition.partition, to: partition.offset(before: next[number]))
-            }
+            guard let next = newest(limit, search: &search, budget: &budget) else { return nil }
+            page.cursor = topic.cursor(before: next)
         case .cursor(let cursor): page = advanced(cursor)
         }
         return page
@@ -48,12 +47,16 @@ struct StartResolver {
     ///   could take too many messages.
     /// - In each partition, it looks at the entry that is `step` places before the index.
     /// - It picks the newest of these entries, and moves that partition's index back to the entry.
-    private func newest(_ limit: Int) -> [Int] {
-        var next = topic.partitions.map(\.count)
-        guard limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
-        var left = limit
-        while left > 0 {
-            let step = max(1, left / next.count)
+    private func newest(_ limit: Int, search: inout BackwardSearch?, budget: inout SkipBudget) -> [Int]? {
+        var next = search.map { topic.indices(after: $0.cursor) } ?? topic.partitions.map(\.count)
+        var left = limit - (search?.count ?? 0)
+        guard search != nil || limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
+        while left > 0, !next.isEmpty {
+            guard !budget.isExhausted else {
+                search = BackwardSearch(cursor: topic.cursor(before: next), count: limit - left)
+                return nil
+            }
+            let step = max(1, min(left / next.count, budget.remaining))
             var best: (number: Int, index: Int, stamp: Stamp)?
             for number in next.indices where next[number] > 0 {
                 let index = max(0, next[number] - step)
@@ -63,6 +66,7 @@ struct StartResolver {
             }
             guard let found = best else { break }
             left -= topic.partitions[found.number].countShown(in: found.index..<next[found.number], at: now)
+            budget.spend(next[found.number] - found.index)
             next[found.number] = found.index
         }
         return next

@@ -8,7 +8,11 @@ struct SubscriberReader {
     private let isForGroup: Bool
     private let showsCopies: Bool
     private let numbers: MessageNumbers?
-    private var limits: PageLimits
+    /// The page ends before the first message with a higher local sequence number.
+    private let through: UInt64
+    private(set) var limits: PageLimits
+    /// Whether the page has ended because the ``SkipBudget`` was exhausted.
+    private(set) var isOutOfBudget = false
     private var walks: [Walk] = []
     private var page = TopicPage()
 
@@ -42,8 +46,9 @@ struct SubscriberReader {
 
     init(
         topic: MessageIndex, cursor: Cursor, after: UInt64, now: WallTime, limits: PageLimits, isForGroup: Bool = false,
-        only: Partition? = nil, numbers: MessageNumbers? = nil
+        only: Partition? = nil, numbers: MessageNumbers? = nil, through: UInt64 = .max
     ) {
+        self.through = through
         self.topic = topic
         self.isForGroup = isForGroup
         showsCopies = only != nil
@@ -77,13 +82,15 @@ struct SubscriberReader {
         return Walk(partition: number, entries: partition, next: next, seen: seen)
     }
 
-    consuming func page(
-        with reader: inout RecordReader, damaged: inout [(partition: Int, sequence: UInt64)]
+    mutating func page(
+        with reader: inout RecordReader, budget: inout SkipBudget, damaged: inout [(partition: Int, sequence: UInt64)]
     ) throws(StorageError) -> TopicPage {
         while let index = nextWalk(), let entry = walks[index].entry {
             let number = walks[index].partition
             if isShown(entry) {
-                guard limits.hasRoom(for: topic.pageCost(of: entry)), !(reader.isExhausted && limits.mayEndEarly) else {
+                guard limits.hasRoom(for: topic.pageCost(of: entry)), !(reader.isExhausted && limits.mayEndEarly),
+                    entry.sequence <= through
+                else {
                     page.more = true
                     break
                 }
@@ -95,11 +102,11 @@ struct SubscriberReader {
                     damaged.append((number, entry.sequence))
                 }
             } else {
-                guard limits.allowsSkip(after: reader.skipCount) else {
-                    page.more = true
+                guard !budget.isExhausted else {
+                    (page.more, isOutOfBudget) = (true, true)
                     break
                 }
-                reader.countSkip()
+                budget.spend()
                 reportGap(of: index, before: entry.offset)
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }

@@ -40,11 +40,14 @@ package struct SurveyPage: Sendable {
     /// The messages that are only in memory, by local sequence number. A topic can have messages both in memory and on
     /// disk.
     package var records: [UInt64: Record] = [:]
-    /// The cursor after the last returned message.
+    /// The cursor after the last message that was returned or skipped.
     package var cursor: Cursor
     /// The highest local sequence number that the survey covers. Later records are ignored.
     package let through: UInt64
     package var isAtEnd = false
+    /// Whether the page has ended early because of ``LogSettings/skipLimit``. If such a page is empty, ``total`` can be
+    /// missing too. Continue at ``cursor``.
+    package var isCutShort = false
     /// The total number of messages in the topic.
     package var total = 0
     /// Whether ``total`` includes table rows that only some users may read.
@@ -75,8 +78,12 @@ extension Log {
     package mutating func survey(_ read: SurveyRead, at now: WallTime) -> SurveyPage? {
         guard appendedThrough >= read.through else { return nil }
         let key = TopicGeneration(name: read.topic, generation: read.generation)
-        enforceRetention(on: key, at: now)
         var page = SurveyPage(cursor: read.cursor, through: read.through)
+        var budget = SkipBudget(limit: settings.skipLimit)
+        guard enforceRetention(on: key, at: now, budget: &budget) else {
+            page.isCutShort = true
+            return page
+        }
         guard let topic = topics[key] else {
             page.isAtEnd = true
             return page
@@ -90,7 +97,7 @@ extension Log {
             if walk.next < walk.end { walks.append(walk) }
         }
         var files: [UInt32: Int32] = [:]
-        while page.locations.count < read.limit, let index = Self.earliest(walks, topic) {
+        while page.locations.count < read.limit, !budget.isExhausted, let index = Self.earliest(walks, topic) {
             let number = walks[index].number
             let entry = topic.partitions[number][walks[index].next]
             walks[index].next += 1
@@ -101,7 +108,10 @@ extension Log {
             let isHidden =
                 entry.flags.isSuperset(of: .superseded)
                 ? topic.rows.isSuperseded(entry.sequence, by: read.through) : entry.flags.contains(.hiddenFromHistory)
-            guard !entry.isExpired(at: now), !isHidden, !entry.flags.contains(.damaged) else { continue }
+            guard !entry.isExpired(at: now), !isHidden, !entry.flags.contains(.damaged) else {
+                budget.spend()
+                continue
+            }
             var file: Int32 = 0
             if entry.segment == 0 {
                 guard let record = topic.ring?.record(at: entry.sequence)?.record else { continue }
@@ -121,6 +131,7 @@ extension Log {
                     position: entry.position, size: entry.size, payloadSize: entry.payloadSize))
         }
         page.isAtEnd = walks.isEmpty
+        page.isCutShort = budget.isExhausted && !page.isAtEnd
         return page
     }
 

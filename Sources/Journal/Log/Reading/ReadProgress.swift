@@ -1,0 +1,67 @@
+import Model
+
+/// The state of a read that has paused at ``LogSettings/skipLimit``.
+///
+/// The log changes during a pause, so positions are stored as offsets. The state holds no copy of the index, because
+/// the next append would then have to duplicate the index.
+package struct ReadProgress: Sendable {
+    /// When the read began. This time decides in all steps which messages have expired.
+    let now: WallTime
+    /// The last local sequence number when the read began.
+    let reached: UInt64
+    /// Where the topic ended when the read began; nil before the first pause.
+    var end: Cursor?
+    /// The search for the first message of the page, if the read needs one.
+    var search: BackwardSearch?
+    /// The page so far, without its messages; nil until the read has found its start.
+    var page: TopicPage?
+    var items: [RecordReader.Item] = []
+    var limits: PageLimits
+    var history: HistoryReader.Position?
+}
+
+/// The state of a search that counts messages from the newest to the oldest.
+struct BackwardSearch: Sendable {
+    /// The search has yet to visit the entries up to this cursor.
+    var cursor: Cursor
+    /// How many messages the search has found.
+    var count = 0
+    /// The local sequence numbers of the newest message found and of the oldest entry visited. Only a search by message
+    /// number sets them.
+    var newest: UInt64 = 0
+    var oldest = UInt64.max
+}
+
+/// Counts the index entries that one step of a read visits without returning them.
+struct SkipBudget {
+    private let limit: Int
+    private(set) var used = 0
+
+    init(limit: Int) { self.limit = max(1, limit) }
+
+    var remaining: Int { max(0, limit - used) }
+    var isExhausted: Bool { used >= limit }
+
+    mutating func spend(_ count: Int = 1) { used += count }
+}
+
+extension MessageIndex {
+    /// The cursor just before the given entries.
+    ///
+    /// - Parameter indices: the index of one entry in each partition.
+    func cursor(before indices: [Int]) -> Cursor {
+        var cursor = Cursor()
+        for (partition, index) in zip(partitions, indices) {
+            cursor.advance(partition.partition, to: partition.offset(before: index))
+        }
+        return cursor
+    }
+
+    /// For each partition, the index of the first entry after `cursor`.
+    func indices(after cursor: Cursor) -> [Int] {
+        partitions.map { partition in
+            let seen = cursor[partition.partition]
+            return partition.firstIndex { $0.offset > seen }
+        }
+    }
+}
