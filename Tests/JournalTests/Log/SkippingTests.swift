@@ -131,6 +131,16 @@ struct SkippingTests {
         #expect(page.times == [19_000])
     }
 
+    @Test("leaves a large excess to several steps of the retention sweep")
+    mutating func sweep() throws {
+        var log = try open()
+        try log.store([author.creation(retention: Retention(seconds: 5))] + expired(1_000..<1_950))
+        var (sweep, steps) = (RetentionSweep(), 0)
+        while log.advance(&sweep, at: .at(20_000)) { steps += 1 }
+        #expect(steps >= 10)
+        #expect(log.statistics(of: .news, generation: 1, at: .at(0)).messages == 0)
+    }
+
     @Test("ends a page of a survey at the skip limit", arguments: [Retention.unlimited, Retention(seconds: 5)])
     mutating func survey(retention: Retention) throws {
         var log = try open()

@@ -15,8 +15,14 @@ package struct RetentionSweep: Sendable {
 extension Log {
     /// Performs the next step of a sweep. Returns false if the sweep was already complete.
     package mutating func advance(_ sweep: inout RetentionSweep, at now: WallTime) -> Bool {
-        if let positions = sweep.definitions.next(among: registry.entries.count) {
-            for topic in registry.entries.withLimitedRetention(in: positions) { enforceRetention(of: topic, at: now) }
+        var definitions = sweep.definitions
+        if let positions = definitions.next(among: registry.entries.count) {
+            var budget = SkipBudget(limit: settings.skipLimit)
+            for topic in registry.entries.withLimitedRetention(in: positions) {
+                enforceRetention(of: topic, at: now, budget: &budget)
+            }
+            // If the budget has run out, the next step visits the same topics again.
+            if !budget.isExhausted { sweep.definitions = definitions }
             return true
         }
         guard let positions = sweep.indexes.next(among: fullIndexCount) else { return false }
