@@ -195,4 +195,23 @@ struct InterestScanTests {
         let offset = try lastOffset("a/24", bench)
         #expect(offset == 1)
     }
+
+    @Test("looks up the offsets of exact names in slices, and reports each once", arguments: ["none/+", "a/#", "#"])
+    func manyExactNames(wildcard: String) throws {
+        var bench = try makeBench()
+        // The following changes pile up behind this scan.
+        try subscribe("+/first", id: 1, &bench)
+        for number in 0..<25 { try subscribe("a/\(number)", id: UInt64(number) + 2, &bench) }
+        try subscribe(wildcard, id: 27, &bench)
+        var rounds: UInt64 = 0
+        for slice in 1...20 where bench.right.confirmed.count < 27 {
+            for number in 0..<25 { try publish("a/\(number)", &bench) }
+            rounds += 1
+            let before = bench.left.ledger.ownLookups
+            run(slices: slice...slice, &bench)
+            #expect(bench.left.ledger.ownLookups - before <= 10)
+        }
+        #expect(bench.right.confirmed.count == 27)
+        #expect(bench.right.ledger.raised.map(\.offset) == [UInt64](repeating: 1 + rounds, count: 25))
+    }
 }

@@ -26,6 +26,9 @@ struct InterestAnswer {
         parts.filter { !$0.isEmpty }.map { LaneItem.interestConfirmed(version: 0, highWatermarks: $0) }
     }
 
+    /// Whether a topic has been added.
+    func contains(_ name: TopicName) -> Bool { !isEmpty && position(of: name) != nil }
+
     /// Adds topics, and looks up their high watermarks.
     mutating func add(_ names: [TopicName], ledger: any ReplicaLedger) {
         guard !names.isEmpty else { return }

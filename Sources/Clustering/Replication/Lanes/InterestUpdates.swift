@@ -49,7 +49,7 @@ package struct InterestUpdates {
         /// The topics that were found by their exact names, and not by the search. The values are the topics' numbers,
         /// which are much faster to sort than long names; 0 if the topic was not looked up.
         private var named: [TopicName: UInt64] = [:]
-        /// The topics that the search has found since the last call of ``drainSearched()``.
+        /// The topics that the search has found. ``drainFound()`` empties this list and `named`.
         private var searched: [TopicName] = []
 
         init(_ change: Change, topics: PublishedTopics, stepSize: Int) {
@@ -65,9 +65,9 @@ package struct InterestUpdates {
         /// an offset overtook those messages, the peer would think that they were lost.
         var found: [TopicName] { searched + named.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.map(\.key) }
 
-        mutating func drainSearched() -> [TopicName] {
-            defer { searched = [] }
-            return searched
+        mutating func drainFound() -> [TopicName] {
+            defer { (searched, named) = ([], [:]) }
+            return found
         }
 
         /// Stages the added filters. Returns false if the allowance ran out first.
@@ -182,8 +182,8 @@ package struct InterestUpdates {
     /// Does one step of the work for a queued change to the peer's filters. Each step handles some filters or topics.
     /// When all are done, the change takes effect in `interest`.
     ///
-    /// - Returns: the topics that this node now starts to forward, except those that ``drainFound()`` has returned; nil
-    ///   if no change was applied.
+    /// - Returns: the topics that this node now starts to forward and that were found since the last call of
+    ///   ``drainFound()``; nil if no change was applied.
     package mutating func advance(
         _ interest: inout PeerInterest, topics: PublishedTopics, settings: ReplicationSettings, at now: MonotonicTime
     ) -> [TopicName]? {
@@ -214,7 +214,7 @@ package struct InterestUpdates {
         return current.found
     }
 
-    /// Removes and returns the topics that the running scan has found by its search. This node starts to forward them
-    /// when the scan is complete.
-    mutating func drainFound() -> [TopicName] { scan?.drainSearched() ?? [] }
+    /// Removes and returns the topics that the running scan has found so far. This node starts to forward them when the
+    /// scan is complete. If several filters match a topic, the scan can find it again later.
+    mutating func drainFound() -> [TopicName] { scan?.drainFound() ?? [] }
 }

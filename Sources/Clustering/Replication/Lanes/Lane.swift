@@ -165,7 +165,7 @@ struct Lane {
     ) {
         guard acceptsItems(settings) else { return dropInterest() }
         while let names = interestUpdates.advance(&interest, topics: topics, settings: settings, at: now) {
-            let marks: [HighWatermark] = ledger.highWatermarks(of: names)
+            let marks: [HighWatermark] = ledger.highWatermarks(of: names.filter { !interestAnswer.contains($0) })
             let answer: [LaneItem] = LaneItem.interestConfirmed(version: interest.version, highWatermarks: marks)
             append(interestAnswer.items + answer)
             interestAnswer = InterestAnswer()
