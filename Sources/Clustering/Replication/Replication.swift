@@ -14,7 +14,7 @@ package struct Replication {
     private(set) var tail: RecordTail
     private(set) var recentDeletions = RecentDeletions()
     var encodedRecords = EncodedRecords()
-    private(set) var publishedTopics = PublishedTopics()
+    package private(set) var publishedTopics = PublishedTopics()
     /// Whether this node started as a cluster of one, and no peer has connected since. To save memory, such a node
     /// keeps only a short `tail`, and does not add its messages to `publishedTopics`.
     private var isStandalone: Bool
@@ -36,6 +36,7 @@ package struct Replication {
     private var lastAdvance = MonotonicTime.zero
     private var lastPresenceRemoval = MonotonicTime.zero
     private var lastSnapshotStep = MonotonicTime.zero
+    private var lastListingStep = MonotonicTime.zero
     /// When the periodic tasks last ran after a long pause.
     private var lastResume = MonotonicTime.zero
     private var fence = StallFence()
@@ -77,6 +78,7 @@ package struct Replication {
             isStandalone = false
             tail.limit = settings.tailBytes
             publishedTopics = PublishedTopics(allIn: turn.ledger.registry)
+            listTopics(in: &turn)
         }
         let index = lanes.indices.first { lanes[$0].peer >= peer } ?? lanes.endIndex
         let isMet = index < lanes.endIndex && lanes[index].peer == peer
@@ -94,6 +96,12 @@ package struct Replication {
         gaps.restartFetch(from: peer)
         repairs.forget(peer)
         flush(in: &turn)
+    }
+
+    /// Lists the next memory topics of a node that started alone.
+    private mutating func listTopics(in turn: inout ReplicationTurn) {
+        lastListingStep = turn.now
+        publishedTopics.listNext(settings.interestScanTopics, ledger: turn.ledger)
     }
 
     /// Closes the connections to nodes that were removed from the cluster. Records that this node expected from those
@@ -314,6 +322,7 @@ package struct Replication {
     /// Does what is due: sends heartbeats, resends frames, opens connections, and asks peers for missing records.
     package mutating func advance(in turn: inout ReplicationTurn) {
         let isShortTaskDue = nextShortTask <= turn.now
+        if nextListingStep <= turn.now { listTopics(in: &turn) }
         for index in lanes.indices where lanes[index].nextInterestScan <= turn.now {
             advanceInterest(on: index, in: &turn)
         }
@@ -456,11 +465,16 @@ package struct Replication {
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }
 
     /// When the next short task is due. A short task sends a delayed acknowledgement, continues the search for topics
-    /// that match a peer's wildcards, resumes a snapshot, or removes presence entries that a peer no longer has.
+    /// that match a peer's wildcards, lists topics, resumes a snapshot, or removes presence entries that a peer no
+    /// longer has.
     private var nextShortTask: MonotonicTime {
-        lanes.indices.reduce(min(nextPresenceRemoval, nextSnapshotStep)) {
+        lanes.indices.reduce(min(nextPresenceRemoval, nextSnapshotStep, nextListingStep)) {
             min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan)
         }
+    }
+
+    private var nextListingStep: MonotonicTime {
+        publishedTopics.isComplete ? .distantFuture : lastListingStep + settings.interestScanInterval
     }
 
     private var nextSnapshotStep: MonotonicTime {

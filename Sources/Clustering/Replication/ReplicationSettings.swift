@@ -92,7 +92,8 @@ package struct ReplicationSettings: Sendable {
     package var maximumMemoryGaps = 16_384
     /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
     /// topics that it checks in each step of the scan. One step runs per ``interestScanInterval``. The same limit
-    /// applies to the filters that have piled up during a scan, and to sorting the topics of a node that started alone.
+    /// applies to the filters that have piled up during a scan, and to listing and sorting the topics of a node that
+    /// started alone.
     package var interestScanTopics = 512
     /// The time between two steps of the scan that finds the memory topics matching a peer's new wildcards.
     package var interestScanInterval: Duration = .milliseconds(5)

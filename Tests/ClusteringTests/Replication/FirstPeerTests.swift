@@ -51,6 +51,41 @@ struct FirstPeerTests {
         }
     }
 
+    private var listedCount: Int {
+        let topics = bench.left.replication.publishedTopics
+        return Array(sequence(first: 0) { topics.next(after: $0)?.number }).count - 1
+    }
+
+    @Test("lists its topics in steps, and confirms a wildcard only with all offsets", arguments: ["#", "a/+"])
+    mutating func manyTopics(wildcard: String) throws {
+        var settings = ReplicationSettings()
+        settings.interestScanTopics = 10
+        bench.left.replication = Replication(
+            settings: settings, own: bench.left.ledger.origin, vector: VersionVector(), sequence: 0, members: 1)
+        for number in 0..<45 { try add("a/\(number)", .memory) }
+        connect()
+        #expect(listedCount == 10)
+        let deleted = try TopicName("a/40")
+        bench.left.write { _ = $0.destroy(deleted, at: $1, into: &$2) }
+        try add("a/new", .memory)
+        for (id, filter) in [(1, "a/44"), (2, wildcard)] as [(UInt64, String)] {
+            let change = InterestChange(loop: 0, id: id, added: [try TopicFilter(filter)], removed: [])
+            bench.right.act { $0.interested([change], in: &$1) }
+            bench.runUntilIdle()
+        }
+        #expect(bench.right.confirmed == [1])
+        var now = MonotonicTime.zero
+        for _ in 0..<10 where bench.right.confirmed.count < 2 {
+            let before = listedCount
+            now = bench.left.replication.nextDeadline(after: now)
+            bench.left.advance(to: now)
+            bench.runUntilIdle(at: now)
+            #expect(listedCount - before <= 10)
+        }
+        #expect(bench.right.confirmed == [1, 2] && listedCount == 45)
+        #expect(bench.right.ledger.raised.count == 45)
+    }
+
     @Test("reads older records from the log")
     mutating func shortTail() throws {
         try add("large", .disk, bytes: 300_000)

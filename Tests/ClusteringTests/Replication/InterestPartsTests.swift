@@ -135,6 +135,7 @@ struct InterestUpdatesTests {
                 settings: TopicSettings(), at: ledger.wall, into: &ledger.batch)
         }
         topics = PublishedTopics(allIn: ledger.registry)
+        topics.listNext(names.count, ledger: ledger)
         for name in names.dropFirst(12) { try topics.publish(to: name) }
         topics.sortNext(Int.random(in: 0...20, using: &random))
         let deleted = names.shuffled(using: &random).prefix(Int.random(in: 0...24, using: &random))
@@ -243,5 +244,25 @@ struct SkippedRecordsTests {
             counts.append(push.drainHighWatermarks(&interest, topics: topics, ledger: ledger).count)
         }
         #expect(counts == [1_024, 1_024, 452, 1_024, 1_024, 452, 0])
+    }
+
+    @Test("include the topics that a node lists only later, because it started alone")
+    func unlistedTopics() throws {
+        let ledger = BenchLedger(node: 1)
+        for name in try ["a", "b", "c"].map({ try TopicName($0) }) {
+            _ = ledger.sequencer.create(
+                name, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(),
+                at: ledger.wall, into: &ledger.batch)
+        }
+        var topics = PublishedTopics(allIn: ledger.registry)
+        var interest = PeerInterest(FilterTree([.everything]), version: 1)
+        let tail = RecordTail(limit: 1, coveredFrom: 1, positions: [UInt64](repeating: 0, count: Slot.count))
+        var push = RecordPush()
+        _ = push.start(from: VersionVector(), of: ledger.origin, tail: tail)
+        for _ in 0..<2 {
+            topics.listNext(2, ledger: ledger)
+            _ = push.drainHighWatermarks(&interest, topics: topics, ledger: ledger)
+        }
+        #expect(ledger.ownLookups == 3)
     }
 }

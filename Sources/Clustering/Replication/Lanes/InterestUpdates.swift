@@ -35,6 +35,8 @@ package struct InterestUpdates {
         private(set) var change: Change
         /// Whether the change has too many filters for one step.
         private let isLarge: Bool
+        /// Whether a staged filter relies on ``PublishedTopics``. If so, the scan waits until that list is complete.
+        private var needsAllTopics = false
         private var nextFilter: Set<TopicFilter>.Index
         /// The added filters that are staged so far.
         private var filters = FilterTree<Void>()
@@ -84,10 +86,12 @@ package struct InterestUpdates {
                 filters[filter] = ()
                 if interest.contains(filter) { continue }
                 if change.base != 0 { interest.stage(filter) }
+                let needsList = isLarge || filter.exact?.isComposed != true
+                if needsList { needsAllTopics = true }
                 if let name = filter.exact {
                     // Looking up the topic drops the names that have no offset to report, and yields a spelling that
                     // is cheap to compare.
-                    let topic = isLarge || !name.isComposed ? topics.entry(of: name) : (number: 0, name: name)
+                    let topic = needsList ? topics.entry(of: name) : (number: 0, name: name)
                     if let topic, !interest.wants(topic.name) { named[topic.name] = topic.number }
                 } else if let parent = filter.literalParent, rangeCount < topics.count {
                     // The filter "a/#" also matches "a", which is not in its range.
@@ -111,7 +115,8 @@ package struct InterestUpdates {
             rangeCount += 1
         }
 
-        /// Compares the remaining topics with the added filters. Returns false if the allowance ran out first.
+        /// Compares the remaining topics with the added filters. Returns false if the allowance ran out first, or if
+        /// more topics must be listed.
         mutating func search(_ topics: PublishedTopics, for interest: inout PeerInterest, allowance: inout Int) -> Bool
         {
             if position == 0 { ranges = SortedList() }
@@ -133,7 +138,7 @@ package struct InterestUpdates {
                 position = topic.number
                 compare(topic.name, for: &interest)
             }
-            return true
+            return topics.isComplete || !needsAllTopics
         }
 
         private mutating func compare(_ name: TopicName, for interest: inout PeerInterest) {

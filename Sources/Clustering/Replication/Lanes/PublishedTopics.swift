@@ -18,14 +18,27 @@ package struct PublishedTopics {
     /// ``first(from:after:)`` finds the topics up to this number. It is below `lastNumber` only on a node that started
     /// alone, because sorting all its topics at once could take seconds.
     private(set) var sortedThrough: UInt64 = 0
+    /// The registry entries that ``listNext(_:ledger:)`` has not visited yet; nil if there are none.
+    private var unlisted: PagedArray<TopicEntry>.Iterator?
 
     var count: Int { positions.count }
 
+    /// Whether the list has all its topics. If not, the missing ones will get numbers above `lastNumber`.
+    var isComplete: Bool { unlisted == nil }
+
     package init() {}
 
-    /// Lists all memory topics of a registry, for a process that has not tracked which of them it has published to.
-    package init(allIn registry: Registry) {
-        for entry in registry.entries where entry.live?.durability == .memory { append(entry.name) }
+    /// Prepares to list all memory topics of a registry, for a process that has not tracked which of them it has
+    /// published to. Call ``listNext(_:ledger:)`` until the list is complete.
+    package init(allIn registry: Registry) { unlisted = registry.entries.makeIterator() }
+
+    /// Visits up to `limit` more entries of the registry, and lists those that are still memory topics.
+    package mutating func listNext(_ limit: Int, ledger: any ReplicaLedger) {
+        for _ in 0..<limit {
+            guard let entry = unlisted?.next() else { return unlisted = nil }
+            guard entry.live?.durability == .memory, position(of: entry.name) == nil else { continue }
+            if ledger.topicEntry(entry.name)?.live?.durability == .memory { append(entry.name) }
+        }
     }
 
     /// If `record` is this process's first message in a memory topic, adds that topic to the list.

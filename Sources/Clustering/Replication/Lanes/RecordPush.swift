@@ -197,6 +197,7 @@ package struct RecordPush {
         var names: [TopicName] = []
         while names.count < Self.topicsPerScanStep, let position = scanPosition {
             let next = topics.next(after: position)
+            if next == nil, !topics.isComplete { break }
             scanPosition = next?.number
             if let next { names.append(next.name) }
         }
