@@ -1,4 +1,3 @@
-import DequeModule
 import Model
 
 /// Finds missing messages of memory topics, and fetches them from the ring buffers of the nodes that published them.
@@ -14,6 +13,9 @@ package struct MemoryGaps {
 
     /// The nodes from which this node is missing messages, sorted.
     package var nodes: [NodeID] { origins.keys.sorted() }
+
+    /// The nodes whose gaps are only partly checked, sorted. Call ``advance(_:run:in:)`` for them again soon.
+    var partlyCheckedNodes: [NodeID] { origins.compactMap { $0.value.isChecking ? $0.key : nil }.sorted() }
 
     /// The size of the buffered out-of-order records from a node, in bytes.
     package func earlyBytes(of node: NodeID) -> Int { origins[node]?.earlyBytes ?? 0 }
@@ -85,7 +87,7 @@ package struct MemoryGaps {
             }
         }
         if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
-            origins[node]?.remove([memoryPartition])
+            origins[node]?.remove(memoryPartition)
         } else {
             origins[node]?.rotate()
         }
@@ -99,39 +101,37 @@ package struct MemoryGaps {
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
         memoryPartition: MemoryPartition, after: UInt64
     )? {
-        origins[node]?.startFetch(timeout: settings.fetchTimeout, in: &turn)
+        origins[node]?.startFetch(timeout: settings.fetchTimeout, limit: settings.checksPerStep, in: &turn)
     }
 
     /// Stops waiting for the current fetch from `node`, so that a new fetch can start. Call this when the answer can no
     /// longer arrive, for example because `node` has restarted.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
-    /// Checks the gaps in the messages from the peer `node`:
+    /// Checks the next ``ReplicationSettings/checksPerStep`` gaps in the messages from the peer `node`:
     ///
     /// - Removes the gaps that are filled, and those of deleted topics.
     /// - Abandons the gaps that have timed out, or that the peer can no longer fill.
+    /// - Queues the postponed gaps whose topics have arrived.
     /// - Moves on to the next gap if the current fetch takes too long. Only one gap is fetched at a time.
     ///
     /// - Parameter run: the peer's current process; nil if the peer is unreachable.
     /// - Returns: how many gaps were abandoned.
     package mutating func advance(_ node: NodeID, run: Origin?, in turn: inout ReplicationTurn) -> Int {
-        origins[node]?.requeuePostponed()
-        guard let queue = origins[node]?.queue else { return 0 }
-        var finished: Set<MemoryPartition> = []
         var givenUp = 0
-        for memoryPartition in queue {
+        for memoryPartition in origins[node]?.nextToCheck(settings.checksPerStep) ?? [] {
             guard let gap = origins[node]?.gaps[memoryPartition] else { continue }
-            if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
-                finished.insert(memoryPartition)
-            } else if isDeleted(memoryPartition, turn.ledger) {
-                finished.insert(memoryPartition)
+            let held = turn.ledger.highWatermark(of: memoryPartition)
+            if held ?? 0 >= gap.highWatermark || isDeleted(memoryPartition, turn.ledger) {
+                origins[node]?.remove(memoryPartition)
             } else if memoryPartition.partition.origin != run || turn.now >= gap.deadline ?? .distantFuture {
                 giveUp(gap, at: memoryPartition, in: &turn)
-                finished.insert(memoryPartition)
+                origins[node]?.remove(memoryPartition)
                 givenUp += 1
+            } else if held != nil {
+                origins[node]?.enqueue(memoryPartition)
             }
         }
-        origins[node]?.remove(finished)
         if let requestedAt = origins[node]?.requestedAt, turn.now - requestedAt >= settings.stallInterval {
             origins[node]?.rotate()
         }

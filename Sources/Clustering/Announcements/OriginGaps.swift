@@ -1,14 +1,15 @@
-import DequeModule
 import Model
 
 /// Tracks the messages that this node has missed from one peer's in-memory topics. They are fetched from the peer's
 /// ring buffers, one partition at a time.
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is currently being fetched.
-    private(set) var queue = Deque<MemoryPartition>()
-    /// The partitions that were taken out of `queue` because this node does not know their topics. Otherwise, each new
-    /// gap would check them all again. An entry counts only while its gap is ``Gap/isPostponed``.
-    private var postponed: [MemoryPartition] = []
+    ///
+    /// A partition is *postponed* (taken out of the queue) if this node does not know its topic. Otherwise, each new
+    /// gap would check all such partitions again.
+    private var queue = NumberedList<MemoryPartition>()
+    /// The partitions of all gaps, in the order in which they are checked.
+    private var checks = NumberedList<MemoryPartition>()
     private(set) var gaps: [MemoryPartition: Gap] = [:]
     /// The size of the buffered out-of-order records, in bytes.
     private(set) var earlyBytes = 0
@@ -25,23 +26,31 @@ struct OriginGaps {
         var early: [Record] = []
         /// When this node stops waiting for the missing messages; nil until it first requests them.
         var deadline: MonotonicTime?
-        /// Whether the partition is in `postponed` instead of `queue`.
-        var isPostponed = false
+        /// The partition's number in `checks`.
+        let checkNumber: UInt64
+        /// The partition's number in `queue`; nil while it is postponed.
+        var queueNumber: UInt64?
     }
 
     var isEmpty: Bool { gaps.isEmpty }
+
+    /// Whether a round of checks has started and is not finished.
+    var isChecking: Bool { checks.isInRound }
+
+    /// Returns the next partitions to check. Starts a new round if the last one is finished.
+    mutating func nextToCheck(_ limit: Int) -> [MemoryPartition] { checks.nextInRound(limit) }
 
     /// Notes that this node lacks messages of a partition, up to `highWatermark`. At most `limit` partitions are
     /// tracked. Returns false if there is no room for this one.
     mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if let known = gaps[memoryPartition]?.highWatermark {
             gaps[memoryPartition]?.highWatermark = max(known, highWatermark)
-            requeue(memoryPartition)
+            enqueue(memoryPartition)
             return true
         }
         guard gaps.count < limit else { return false }
-        gaps[memoryPartition] = Gap(highWatermark: highWatermark)
-        queue.append(memoryPartition)
+        gaps[memoryPartition] = Gap(highWatermark: highWatermark, checkNumber: checks.append(memoryPartition))
+        enqueue(memoryPartition)
         return true
     }
 
@@ -63,18 +72,18 @@ struct OriginGaps {
     }
 
     /// Chooses the next partition whose missing messages should be fetched, and notes that the fetch has started.
-    /// Returns the partition and the last offset that this node has in it. Returns nil if another fetch is running, or
-    /// if there is nothing to fetch.
-    mutating func startFetch(timeout: Duration, in turn: inout ReplicationTurn) -> (
+    /// Returns the partition and the last offset that this node has in it. Returns nil if another fetch is running, if
+    /// there is nothing to fetch, or if the first `limit` partitions had to be postponed.
+    mutating func startFetch(timeout: Duration, limit: Int, in turn: inout ReplicationTurn) -> (
         memoryPartition: MemoryPartition, after: UInt64
     )? {
         guard requestedAt == nil else { return nil }
-        while let memoryPartition = queue.first {
+        for _ in 0..<limit {
+            guard let memoryPartition = queue.first?.element else { break }
             if gaps[memoryPartition]?.deadline == nil { gaps[memoryPartition]?.deadline = turn.now + timeout }
             // This node does not know the topic yet, because the record of the topic's creation has not arrived.
             guard let held = turn.ledger.highWatermark(of: memoryPartition) else {
-                gaps[memoryPartition]?.isPostponed = true
-                postponed.append(queue.removeFirst())
+                dequeue(memoryPartition)
                 continue
             }
             requestedAt = turn.now
@@ -83,16 +92,17 @@ struct OriginGaps {
         return nil
     }
 
-    /// Queues the postponed partitions again, because their topics may have arrived.
-    mutating func requeuePostponed() {
-        for memoryPartition in postponed { requeue(memoryPartition) }
-        postponed = []
+    /// Adds the partition of a gap to the end of the queue, unless it is already queued.
+    mutating func enqueue(_ memoryPartition: MemoryPartition) {
+        guard gaps[memoryPartition]?.queueNumber == nil else { return }
+        gaps[memoryPartition]?.queueNumber = queue.append(memoryPartition)
     }
 
-    private mutating func requeue(_ memoryPartition: MemoryPartition) {
-        guard gaps[memoryPartition]?.isPostponed == true else { return }
-        gaps[memoryPartition]?.isPostponed = false
-        queue.append(memoryPartition)
+    private mutating func dequeue(_ memoryPartition: MemoryPartition) {
+        guard let number = gaps[memoryPartition]?.queueNumber else { return }
+        if number == queue.first?.number { requestedAt = nil }
+        queue.remove(number)
+        gaps[memoryPartition]?.queueNumber = nil
     }
 
     /// Extends the deadline of a gap, because a record has arrived.
@@ -100,24 +110,18 @@ struct OriginGaps {
         gaps[memoryPartition]?.deadline = deadline
     }
 
-    /// Removes gaps. This takes one pass over the queue, unless only the first gap is removed.
-    mutating func remove(_ memoryPartitions: Set<MemoryPartition>) {
-        guard !memoryPartitions.isEmpty else { return }
-        for memoryPartition in memoryPartitions {
-            _ = drainEarlyRecords(of: memoryPartition)
-            gaps[memoryPartition] = nil
-        }
-        if let first = queue.first, memoryPartitions.contains(first) {
-            requestedAt = nil
-            queue.removeFirst()
-            if memoryPartitions.count == 1 { return }
-        }
-        queue.removeAll(where: memoryPartitions.contains)
+    /// Removes a gap. If it is being fetched, the next fetch can start.
+    mutating func remove(_ memoryPartition: MemoryPartition) {
+        _ = drainEarlyRecords(of: memoryPartition)
+        dequeue(memoryPartition)
+        if let gap = gaps.removeValue(forKey: memoryPartition) { checks.remove(gap.checkNumber) }
     }
 
     /// Moves the first partition to the end of the queue, so that the second partition is fetched next.
     mutating func rotate() {
         requestedAt = nil
-        if queue.count > 1 { queue.append(queue.removeFirst()) }
+        guard let first = queue.first?.element else { return }
+        dequeue(first)
+        enqueue(first)
     }
 }

@@ -37,6 +37,7 @@ package struct Replication {
     private var lastPresenceRemoval = MonotonicTime.zero
     private var lastSnapshotStep = MonotonicTime.zero
     private var lastListingStep = MonotonicTime.zero
+    private var lastCheckStep = MonotonicTime.zero
     /// When the periodic tasks last ran after a long pause.
     private var lastResume = MonotonicTime.zero
     private var fence = StallFence()
@@ -336,7 +337,10 @@ package struct Replication {
         }
         // The caller may have woken up only for a short task, such as sending a delayed acknowledgement. If the
         // periodic tasks below are not due yet, skip them.
-        if isShortTaskDue, turn.now < nextPeriodicTasks { return flush(in: &turn) }
+        if isShortTaskDue, turn.now < nextPeriodicTasks {
+            if nextCheckStep <= turn.now { checkGaps(of: gaps.partlyCheckedNodes, in: &turn) }
+            return flush(in: &turn)
+        }
         if turn.now - lastAdvance >= settings.silenceLimit { lastResume = turn.now }
         lastAdvance = turn.now
         let roster = turn.ledger.roster
@@ -361,13 +365,19 @@ package struct Replication {
         confirmAnnouncements(in: &turn)
         pulls.expire(after: settings.pullTimeout, at: turn.now)
         pullRecords(in: &turn)
-        for node in gaps.nodes {
+        checkGaps(of: gaps.nodes, in: &turn)
+        advanceRepairs(in: &turn)
+        flush(in: &turn)
+    }
+
+    /// Checks the next gaps in the memory topics of these peers, and starts the next fetches.
+    private mutating func checkGaps(of nodes: [NodeID], in turn: inout ReplicationTurn) {
+        lastCheckStep = turn.now
+        for node in nodes {
             let run = index(of: node).flatMap { lanes[$0].isReachable ? lanes[$0].run : nil }
             counters.fetchesGivenUp += UInt64(gaps.advance(node, run: run, in: &turn))
             fetchNext(from: node, in: &turn)
         }
-        advanceRepairs(in: &turn)
-        flush(in: &turn)
     }
 
     /// Checks whether each peer is responding, and whether it can store records. If a peer has stopped responding,
@@ -465,16 +475,20 @@ package struct Replication {
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }
 
     /// When the next short task is due. A short task sends a delayed acknowledgement, continues the search for topics
-    /// that match a peer's wildcards, lists topics, resumes a snapshot, or removes presence entries that a peer no
-    /// longer has.
+    /// that match a peer's wildcards, lists topics, continues a round of checks, resumes a snapshot, or removes
+    /// presence entries that a peer no longer has.
     private var nextShortTask: MonotonicTime {
-        lanes.indices.reduce(min(nextPresenceRemoval, nextSnapshotStep, nextListingStep)) {
+        lanes.indices.reduce(min(nextPresenceRemoval, nextSnapshotStep, nextListingStep, nextCheckStep)) {
             min($0, lanes[$1].inbound.nextDeadline, lanes[$1].nextInterestScan)
         }
     }
 
     private var nextListingStep: MonotonicTime {
         publishedTopics.isComplete ? .distantFuture : lastListingStep + settings.interestScanInterval
+    }
+
+    private var nextCheckStep: MonotonicTime {
+        gaps.partlyCheckedNodes.isEmpty ? .distantFuture : lastCheckStep + settings.checkStepInterval
     }
 
     private var nextSnapshotStep: MonotonicTime {

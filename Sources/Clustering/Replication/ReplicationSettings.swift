@@ -90,6 +90,11 @@ package struct ReplicationSettings: Sendable {
     /// For each peer, the maximum number of memory-topic partitions whose missing messages this node tries to fetch. If
     /// a further partition has missing messages, they are reported as lost.
     package var maximumMemoryGaps = 16_384
+    /// How many of a peer's gaps in memory topics this node checks in one step. The others wait for the next step.
+    package let checksPerStep = 1_024
+    /// The time between two steps of a round of checks. With ``maximumMemoryGaps`` gaps, a round ends within
+    /// ``tickInterval``.
+    package let checkStepInterval: Duration = .milliseconds(5)
     /// When a peer subscribes to new wildcards, this node scans its memory topics for matches. This is the number of
     /// topics that it checks in each step of the scan. One step runs per ``interestScanInterval``. The same limit
     /// applies to the filters that have piled up during a scan, and to listing and sorting the topics of a node that

@@ -286,6 +286,51 @@ struct MemoryGapsTests {
         #expect(gaps.advance(origin.node, run: nil, in: &turn) == unknown.count && gaps.nodes.isEmpty)
     }
 
+    /// Notes a gap in each of `count` topics. The ledger has only the topics for which `isKnown` returns true.
+    private func noteGaps(_ count: Int, in gaps: inout MemoryGaps, isKnown: (Int) -> Bool) throws -> [MemoryPartition] {
+        var turn = ReplicationTurn(at: .zero, ledger: ledger)
+        return try (0..<count).map { number in
+            let each = MemoryPartition(topic: try TopicName("t\(number)"), partition: place.partition)
+            if isKnown(number) {
+                _ = ledger.sequencer.create(
+                    each.topic, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(),
+                    at: ledger.wall, into: &ledger.batch)
+            }
+            _ = gaps.note(each, through: 1, of: origin, in: &turn)
+            return each
+        }
+    }
+
+    @Test("in unknown topics are skipped in steps")
+    func manyUnknownTopics() throws {
+        var gaps = MemoryGaps(ReplicationSettings())
+        var turn = ReplicationTurn(at: .zero, ledger: ledger)
+        let places = try noteGaps(3_000, in: &gaps) { $0 == 2_999 }
+        var fetched: MemoryPartition?
+        for _ in 0..<3 where fetched == nil {
+            let before = ledger.lookups
+            fetched = gaps.nextFetch(from: origin.node, in: &turn)?.memoryPartition
+            #expect(ledger.lookups - before <= 1_024)
+        }
+        #expect(fetched == places.last)
+    }
+
+    @Test("keep their order and the running fetch if an answer arrives late")
+    func lateAnswer() throws {
+        var gaps = MemoryGaps(ReplicationSettings())
+        var turn = ReplicationTurn(at: .zero, ledger: ledger)
+        let places = try noteGaps(3, in: &gaps) { _ in true }
+        _ = gaps.nextFetch(from: origin.node, in: &turn)
+        turn = ReplicationTurn(at: .zero + ReplicationSettings().stallInterval, ledger: ledger)
+        _ = gaps.advance(origin.node, run: origin, in: &turn)
+        #expect(gaps.nextFetch(from: origin.node, in: &turn)?.memoryPartition == places[1])
+        for (answered, next) in [(places[0], nil), (places[1], places[2]), (places[2], nil)] {
+            gaps.lost(answered, 1...1, of: origin.node, in: &turn)
+            #expect(gaps.fetched(answered, from: origin.node, in: &turn))
+            #expect(gaps.nextFetch(from: origin.node, in: &turn)?.memoryPartition == next)
+        }
+    }
+
     @Test("are given up if the publishing node is unreachable or too slow, but messages that arrived early are kept")
     func givenUp() {
         let settings = ReplicationSettings()

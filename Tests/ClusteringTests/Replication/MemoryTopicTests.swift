@@ -97,4 +97,29 @@ struct MemoryTopicTests {
         #expect(bench.right.replication.counters.fetches == 0)
         #expect(bench.right.ledger.highWatermark(of: place(bench)) == 3)
     }
+
+    @Test("are checked in steps, and all reported as lost before the next periodic check")
+    func manyGaps() throws {
+        let settings = ReplicationSettings()
+        var bench = bench(settings)
+        let partition = place(bench).partition
+        let marks = try (0..<settings.maximumMemoryGaps).map {
+            HighWatermark(topic: try TopicName("t\($0)"), partition: partition, offset: 1)
+        }
+        for start in stride(from: 0, to: marks.count, by: 256) {
+            let item = LaneItem.highWatermarks(Array(marks[start..<start + 256]))
+            let frame = LaneFrame(sequence: 0, received: 0, durable: 0, credit: 1 << 20, items: [item])
+            bench.left.frames.append(frame.encode())
+        }
+        bench.deliverRight()
+        var now = MonotonicTime.zero + settings.fetchTimeout
+        let end = now + settings.tickInterval
+        for _ in 0..<100 where now < end {
+            let before = bench.right.ledger.lookups
+            bench.right.advance(to: now)
+            #expect(bench.right.ledger.lookups - before <= 1_024)
+            now = bench.right.replication.nextDeadline(after: now)
+        }
+        #expect(bench.right.replication.counters.fetchesGivenUp == UInt64(marks.count))
+    }
 }
