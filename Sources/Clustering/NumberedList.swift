@@ -54,5 +54,10 @@ struct NumberedList<Element> {
         return elements
     }
 
+    /// Makes the current round, if there is one, cover the elements that were added since its start.
+    mutating func extendRound() {
+        if isInRound { unvisited = unvisited.lowerBound..<nextNumber }
+    }
+
     private func position(of number: UInt64) -> SortedList<Entry>.Position { entries.position { $0.number < number } }
 }

@@ -58,24 +58,27 @@ extension Replication {
     /// Asks the peers for the records in `runs`. This node may have lost them, because its log is damaged.
     package mutating func repair(_ runs: [AbsentRange], in turn: inout ReplicationTurn) {
         repairs.add(runs, at: turn.now)
-        advanceRepairs(in: &turn)
+        checkRepairs(in: &turn)
         flush(in: &turn)
+    }
+
+    /// Checks the next requests in turn, because time has passed and the peers may have changed. Then continues the
+    /// repair.
+    mutating func checkRepairs(in turn: inout ReplicationTurn) {
+        guard !repairs.isEmpty else { return }
+        lastCheckStep = turn.now
+        advanceRepairs(checking: repairs.nextToCheck(settings.checksPerStep), in: &turn)
     }
 
     /// Continues the repair of this node's log. Gives the log the records that peers have sent, and tells it which
     /// repairs have ended. Then asks the peers for more of the missing records.
-    mutating func advanceRepairs(in turn: inout ReplicationTurn) {
+    ///
+    /// - Parameter runs: the requests to check, in addition to those that a record or an answer may have completed.
+    mutating func advanceRepairs(checking runs: [AbsentRange] = [], in turn: inout ReplicationTurn) {
         guard !repairs.isEmpty else { return }
         let recovered = repairs.drainRecovered()
         if !recovered.isEmpty { restore(recovered, in: &turn) }
-        let others = possibleHolders(turn.ledger)
-        let outcomes = repairs.removeCompleted(
-            // Nil means "unknown". If this node expects peers but has not met any yet, it cannot know which nodes have
-            // the records.
-            holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
-            reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
-            timeout: settings.repairReportDelay, at: turn.now)
-        for (run, outcome) in outcomes { turn.effects.append(.resolve(run, outcome)) }
+        resolveRepairs(among: repairs.drainChanged() + runs, in: &turn)
         for index in lanes.indices {
             let lane = lanes[index]
             repairs.expire(
@@ -86,6 +89,20 @@ extension Replication {
             counters.repairRequests += 1
             lanes[index].append(.repair(run))
         }
+    }
+
+    /// Tells the log which of these repairs have ended, or are waiting for unreachable nodes.
+    private mutating func resolveRepairs(among runs: [AbsentRange], in turn: inout ReplicationTurn) {
+        guard !runs.isEmpty else { return }
+        let others = possibleHolders(turn.ledger)
+        let outcomes = repairs.removeCompleted(
+            among: runs,
+            // Nil means "unknown". If this node expects peers but has not met any yet, it cannot know which nodes have
+            // the records.
+            holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
+            reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
+            timeout: settings.repairReportDelay, at: turn.now)
+        for (run, outcome) in outcomes { turn.effects.append(.resolve(run, outcome)) }
     }
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {

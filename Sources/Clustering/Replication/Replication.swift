@@ -37,7 +37,8 @@ package struct Replication {
     private var lastPresenceRemoval = MonotonicTime.zero
     private var lastSnapshotStep = MonotonicTime.zero
     private var lastListingStep = MonotonicTime.zero
-    private var lastCheckStep = MonotonicTime.zero
+    /// When gaps or repairs were last checked.
+    var lastCheckStep = MonotonicTime.zero
     /// When the periodic tasks last ran after a long pause.
     private var lastResume = MonotonicTime.zero
     private var fence = StallFence()
@@ -338,7 +339,10 @@ package struct Replication {
         // The caller may have woken up only for a short task, such as sending a delayed acknowledgement. If the
         // periodic tasks below are not due yet, skip them.
         if isShortTaskDue, turn.now < nextPeriodicTasks {
-            if nextCheckStep <= turn.now { checkGaps(of: gaps.partlyCheckedNodes, in: &turn) }
+            if nextCheckStep <= turn.now {
+                checkGaps(of: gaps.partlyCheckedNodes, in: &turn)
+                if repairs.isChecking { checkRepairs(in: &turn) }
+            }
             return flush(in: &turn)
         }
         if turn.now - lastAdvance >= settings.silenceLimit { lastResume = turn.now }
@@ -366,7 +370,7 @@ package struct Replication {
         pulls.expire(after: settings.pullTimeout, at: turn.now)
         pullRecords(in: &turn)
         checkGaps(of: gaps.nodes, in: &turn)
-        advanceRepairs(in: &turn)
+        checkRepairs(in: &turn)
         flush(in: &turn)
     }
 
@@ -469,7 +473,7 @@ package struct Replication {
     /// Returns the time at which the caller must next call ``advance(in:)``. Calling other methods does not replace
     /// that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        hasLanes ? min(nextPeriodicTasks, nextShortTask) : nextPresenceRemoval
+        hasLanes ? min(nextPeriodicTasks, nextShortTask) : min(nextPresenceRemoval, nextCheckStep)
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }
@@ -488,7 +492,8 @@ package struct Replication {
     }
 
     private var nextCheckStep: MonotonicTime {
-        gaps.partlyCheckedNodes.isEmpty ? .distantFuture : lastCheckStep + settings.checkStepInterval
+        let isChecking = repairs.isChecking || !gaps.partlyCheckedNodes.isEmpty
+        return isChecking ? lastCheckStep + settings.checkStepInterval : .distantFuture
     }
 
     private var nextSnapshotStep: MonotonicTime {

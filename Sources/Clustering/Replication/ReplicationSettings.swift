@@ -90,7 +90,8 @@ package struct ReplicationSettings: Sendable {
     /// For each peer, the maximum number of memory-topic partitions whose missing messages this node tries to fetch. If
     /// a further partition has missing messages, they are reported as lost.
     package var maximumMemoryGaps = 16_384
-    /// How many of a peer's gaps in memory topics this node checks in one step. The others wait for the next step.
+    /// How many repair requests, and how many of each peer's gaps in memory topics, this node checks in one step. The
+    /// others wait for the next step.
     package let checksPerStep = 1_024
     /// The time between two steps of a round of checks. With ``maximumMemoryGaps`` gaps, a round ends within
     /// ``tickInterval``.

@@ -1,6 +1,6 @@
 /// A range of missing records from one writer in one ``Slot``. The records have expired, were removed by compaction, or
 /// were lost. A node sends such a range to its peers, either to report the missing records or to request them.
-package struct AbsentRange: Equatable, Sendable {
+package struct AbsentRange: Hashable, Sendable {
     package let origin: Origin
     package let slot: Slot
     /// The first and the last position.

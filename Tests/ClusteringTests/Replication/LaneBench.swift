@@ -12,6 +12,8 @@ final class BenchLedger: ReplicaLedger {
     private(set) var lookups = 0
     /// How many names were passed to `highWatermarks(of:)`.
     private(set) var ownLookups = 0
+    /// How often `roster` was read.
+    private(set) var rosterReads = 0
     /// Everything that was passed to `raise(_:)`.
     private(set) var raised: [HighWatermark] = []
 
@@ -24,6 +26,11 @@ final class BenchLedger: ReplicaLedger {
     var vector: VersionVector { sequencer.vector }
     var registry: Registry { sequencer.registry }
     var wall: WallTime { WallTime(milliseconds: 1_000) }
+
+    var roster: Roster {
+        rosterReads += 1
+        return Roster(registry)
+    }
 
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
         let taken = sequencer.admit(records, isSyncDeferred: isSyncDeferred, at: wall, into: &batch)

@@ -42,7 +42,10 @@ struct RepairRequestsTests {
         requests.add([run(1...3)], at: .zero)
         let holders = [second, third]
         func removeCompleted() -> [RepairOutcome] {
-            requests.removeCompleted(holders: holders, reachable: holders, timeout: timeout, at: .zero).map(\.outcome)
+            let runs = requests.drainChanged()
+            return requests.removeCompleted(
+                among: runs, holders: holders, reachable: holders, timeout: timeout, at: .zero
+            ).map(\.outcome)
         }
         for holder in holders {
             #expect(removeCompleted().isEmpty)
@@ -57,8 +60,10 @@ struct RepairRequestsTests {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
         func outcomes(after time: Duration) -> [RepairOutcome] {
-            requests.removeCompleted(holders: [second], reachable: [], timeout: timeout, at: .zero + time).map(
-                \.outcome)
+            let runs = requests.nextToCheck(1)
+            return requests.removeCompleted(
+                among: runs, holders: [second], reachable: [], timeout: timeout, at: .zero + time
+            ).map(\.outcome)
         }
         #expect(outcomes(after: timeout - .milliseconds(1)).isEmpty)
         #expect(outcomes(after: timeout) == [.unavailable])
@@ -77,5 +82,39 @@ struct RepairRequestsTests {
         #expect(requests.next(for: third, at: .zero + .seconds(4)) == nil)
         requests.expire(second, isReachable: true, timeout: .seconds(5), at: .zero + .seconds(5))
         #expect(requests.next(for: third, at: .zero + .seconds(5)) == run(1...3))
+    }
+
+    @Test("end when their records have arrived, however their ranges overlap", arguments: UInt64(1)...10)
+    func overlapping(seed: UInt64) {
+        var random = RandomSource(seed: seed)
+        var open = (1...40 as ClosedRange<UInt64>).map { run($0...$0 + UInt64.random(in: 0...20, using: &random)) }
+        var requests = RepairRequests()
+        requests.add(open + open + [run(70 ... .max)], at: .zero)
+        var arrived: Set<UInt64> = []
+        for position in (1...69 as ClosedRange<UInt64>).shuffled(using: &random) {
+            let isMissing = requests.keepIfMissing(record(position), from: second, at: .zero)
+            #expect(isMissing == open.contains { $0.holds(record(position)) })
+            arrived.insert(position)
+            let runs = requests.drainChanged()
+            let outcomes = requests.removeCompleted(
+                among: runs, holders: nil, reachable: [], timeout: timeout, at: .zero)
+            let ended = outcomes.map(\.run)
+            #expect(ended == open.filter { arrived.isSuperset(of: $0.from...$0.to) })
+            open.removeAll(where: ended.contains)
+        }
+        let isLastMissing = requests.keepIfMissing(record(.max), from: second, at: .zero)
+        #expect(isLastMissing && requests.count == 1)
+    }
+
+    @Test("return to a range that was skipped because another peer was asked for it")
+    func skipped() {
+        var requests = RepairRequests()
+        requests.add([run(1...1), run(3...3), run(5...5)], at: .zero)
+        #expect(requests.next(for: second, at: .zero) == run(1...1))
+        #expect(requests.next(for: third, at: .zero) == run(3...3))
+        requests.answered(run(1...1), by: second)
+        requests.answered(run(3...3), by: third)
+        #expect(requests.next(for: third, at: .zero) == run(1...1))
+        #expect(requests.next(for: second, at: .zero) == run(3...3))
     }
 }

@@ -94,4 +94,33 @@ struct RepairTests {
         end.act { $0.repair([lost], in: &$1) }
         #expect(end.resolved.map(\.outcome) == [.answered])
     }
+
+    @Test("are not checked for frames that have nothing to do with them")
+    func otherFrames() throws {
+        var bench = bench()
+        let lost = run(bench, 2...3)
+        bench.right.act { $0.repair([lost], in: &$1) }
+        let before = bench.right.ledger.rosterReads
+        for _ in 0..<10 {
+            try bench.left.publishKilobytes(1)
+            bench.runUntilIdle()
+        }
+        #expect(bench.right.ledger.rosterReads == before && bench.right.replication.repairRequestCount == 1)
+    }
+
+    @Test("are checked in steps, also on a node without peers")
+    func manyRanges() {
+        var end = LaneEnd(node: 7)
+        let lost = (1...3_000 as ClosedRange<UInt64>).map {
+            AbsentRange(origin: end.ledger.origin, slot: .system, from: $0, to: $0)
+        }
+        end.act { $0.repair(Array(lost[..<2_000]), in: &$1) }
+        var counts = [end.resolved.count]
+        end.act { $0.repair(Array(lost[2_000...]), in: &$1) }
+        counts.append(end.resolved.count)
+        let next = end.replication.nextDeadline(after: .zero)
+        if next != .distantFuture { end.advance(to: next) }
+        #expect(counts == [1_024, 2_048] && end.resolved.map(\.run) == lost)
+        #expect(end.replication.nextDeadline(after: next) == .distantFuture)
+    }
 }

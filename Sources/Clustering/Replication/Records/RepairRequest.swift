@@ -3,6 +3,8 @@ import Model
 /// A request to other nodes for a range of records that this node's log has lost. It also tracks their answers.
 struct RepairRequest {
     let run: AbsentRange
+    /// The request's place in the order of all requests.
+    let number: UInt64
     /// The positions that are still missing, in ascending order.
     private(set) var pieces: [Piece]
     /// When the request was added.
@@ -17,8 +19,9 @@ struct RepairRequest {
         var refused: [NodeID] = []
     }
 
-    init(_ run: AbsentRange, since: MonotonicTime) {
+    init(_ run: AbsentRange, number: UInt64, since: MonotonicTime) {
         self.run = run
+        self.number = number
         self.since = since
         pieces = [Piece(range: run.from...run.to)]
     }

@@ -8,12 +8,28 @@ import Model
 /// Recovered records are written directly to the log. They bypass the sequencer, which has seen them before and would
 /// drop them as duplicates.
 package struct RepairRequests {
-    private var requests: [RepairRequest] = []
+    private var requests: [AbsentRange: RepairRequest] = [:]
+    /// The keys of `requests`, in the order in which they are requested and checked.
+    private var order = NumberedList<AbsentRange>()
+    /// Finds the keys of `requests` that a record or an answer belongs to.
+    private var index = RangeIndex()
+    /// The requests that a record or an answer may have completed since they were last checked.
+    private var changed: Set<AbsentRange> = []
+    private var progress: [NodeID: Progress] = [:]
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
     /// For each peer, the range of records that this node has asked it for. `at` is when the request was sent, or when
     /// the peer last delivered a missing record.
     private var asked: [NodeID: (run: AbsentRange, at: MonotonicTime)] = [:]
+
+    /// How far one peer has got in `order`.
+    private struct Progress {
+        /// The number of the first request that was never considered for the peer.
+        var next: UInt64 = 0
+        /// The earlier requests that the peer may not have answered fully. A request is only passed over while another
+        /// peer is asked for it, so there are about as many as there are peers.
+        var open: [AbsentRange] = []
+    }
 
     package init() {}
 
@@ -23,12 +39,33 @@ package struct RepairRequests {
     /// Whether no range is being requested.
     package var isEmpty: Bool { requests.isEmpty }
 
+    /// Whether a round of checks has started and is not finished.
+    var isChecking: Bool { !isEmpty && order.isInRound }
+
+    /// Returns the next requests to check. Starts a new round if the last one is finished.
+    package mutating func nextToCheck(_ limit: Int) -> [AbsentRange] { order.nextInRound(limit) }
+
+    /// Returns the requests that a record or an answer may have completed since the last call, oldest first.
+    package mutating func drainChanged() -> [AbsentRange] {
+        defer { changed = [] }
+        return changed.compactMap { requests[$0] }.sorted { $0.number < $1.number }.map(\.run)
+    }
+
     /// Adds a request for each range of lost records. A range that was already requested starts over.
     package mutating func add(_ runs: [AbsentRange], at now: MonotonicTime) {
         for run in runs {
-            requests.removeAll { $0.run == run }
-            requests.append(RepairRequest(run, since: now))
+            remove(run)
+            requests[run] = RepairRequest(run, number: order.append(run), since: now)
+            index.insert(run)
         }
+        order.extendRound()
+    }
+
+    private mutating func remove(_ run: AbsentRange) {
+        guard let request = requests.removeValue(forKey: run) else { return }
+        order.remove(request.number)
+        index.remove(run)
+        for peer in Array(progress.keys) { progress[peer]?.open.removeAll { $0 == run } }
     }
 
     /// Keeps `record` if it is needed to repair this node's log. The caller later gets the record from
@@ -36,9 +73,13 @@ package struct RepairRequests {
     ///
     /// - Returns: whether the record was kept.
     package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
+        guard !isEmpty else { return false }
         var isMissing = false
-        for index in requests.indices where requests[index].run.holds(record) {
-            if requests[index].recovered(record.position) { isMissing = true }
+        let place = AbsentRange(origin: record.origin, slot: record.slot, from: record.position, to: record.position)
+        for run in index.overlapping(place) {
+            guard requests[run]?.recovered(record.position) == true else { continue }
+            isMissing = true
+            if requests[run]?.pieces.isEmpty == true { changed.insert(run) }
         }
         guard isMissing else { return false }
         asked[peer]?.at = now
@@ -50,9 +91,9 @@ package struct RepairRequests {
     package mutating func answered(_ run: AbsentRange, by peer: NodeID) {
         guard asked[peer]?.run == run else { return }
         asked[peer] = nil
-        for index in requests.indices
-        where requests[index].run.origin == run.origin && requests[index].run.slot == run.slot {
-            requests[index].answered(run, by: peer)
+        for overlapping in index.overlapping(run) {
+            requests[overlapping]?.answered(run, by: peer)
+            changed.insert(overlapping)
         }
     }
 
@@ -60,7 +101,8 @@ package struct RepairRequests {
     /// have different records. Also call it when the peer is removed from the cluster.
     package mutating func forget(_ peer: NodeID) {
         asked[peer] = nil
-        for index in requests.indices { requests[index].forgetAnswers(of: peer) }
+        progress[peer] = nil
+        for position in requests.values.indices { requests.values[position].forgetAnswers(of: peer) }
     }
 
     /// Removes and returns the records that have arrived.
@@ -76,26 +118,26 @@ package struct RepairRequests {
     /// reports its records as unavailable.
     ///
     /// - Parameters:
+    ///   - runs: the requests to check.
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
     ///   - reachable: the nodes in `holders` that can answer now.
     package mutating func removeCompleted(
-        holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
+        among runs: [AbsentRange], holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
     ) -> [(run: AbsentRange, outcome: RepairOutcome)] {
         var outcomes: [(run: AbsentRange, outcome: RepairOutcome)] = []
-        var open: [RepairRequest] = []
-        for var request in requests {
+        for run in runs {
+            guard let request = requests[run] else { continue }
             let isOpen = holders.map { request.isOpen(for: $0) } ?? !request.pieces.isEmpty
             guard isOpen else {
-                outcomes.append((request.run, .answered))
+                remove(run)
+                outcomes.append((run, .answered))
                 continue
             }
             if !request.isUnavailable, now - request.since >= timeout, !request.isOpen(for: reachable) {
-                request.isUnavailable = true
-                outcomes.append((request.run, .unavailable))
+                requests[run]?.isUnavailable = true
+                outcomes.append((run, .unavailable))
             }
-            open.append(request)
         }
-        requests = open
         return outcomes
     }
 
@@ -111,11 +153,27 @@ package struct RepairRequests {
     /// Returns nil if no range is left, or if the peer has not answered the previous request yet.
     package mutating func next(for peer: NodeID, at now: MonotonicTime) -> AbsentRange? {
         guard asked[peer] == nil else { return nil }
-        for request in requests {
-            guard let run = request.next(for: peer), !asked.values.contains(where: { $0.run == run }) else { continue }
-            asked[peer] = (run, now)
-            return run
+        var current = progress[peer] ?? Progress()
+        defer { progress[peer] = current }
+        current.open.removeAll { requests[$0]?.next(for: peer) == nil }
+        for key in current.open {
+            if let run = ask(peer, for: key, at: now) { return run }
+        }
+        while let entry = order.first(from: current.next) {
+            current.next = entry.number + 1
+            current.open.append(entry.element)
+            if let run = ask(peer, for: entry.element, at: now) { return run }
         }
         return nil
+    }
+
+    /// Marks the next range of one request as requested from `peer`, and returns it. Returns nil if there is none, or
+    /// if another peer is being asked for it.
+    private mutating func ask(_ peer: NodeID, for key: AbsentRange, at now: MonotonicTime) -> AbsentRange? {
+        guard let run = requests[key]?.next(for: peer), !asked.values.contains(where: { $0.run == run }) else {
+            return nil
+        }
+        asked[peer] = (run, now)
+        return run
     }
 }
