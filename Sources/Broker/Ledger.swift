@@ -94,13 +94,14 @@ package protocol Ledger: AnyObject {
     /// Identifies the current period in which other nodes are short of memory; nil if none is.
     var peerShortage: UInt64? { get }
 
-    /// Counts data that a user stores outside of topics and rows, if a node is short of memory. Returns false if the
-    /// user may add no more.
+    /// Whether a user may store more data. While a node is short of memory, each user has an allowance.
     ///
-    /// - Parameters:
-    ///   - growth: the additional memory in bytes; negative if the data shrinks.
-    ///   - isEssential: whether existing data cannot work without this growth.
-    func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool
+    /// - Parameter isEssential: whether existing data cannot work without this growth.
+    func allowsGrowth(by user: String, isEssential: Bool) -> Bool
+
+    /// Counts bytes towards a user's allowance. A negative number means freed bytes. The ledger counts topics and rows
+    /// by itself.
+    func chargeGrowth(_ bytes: Int, to user: String)
 
     /// Why the node takes no content or topic changes from clients; nil if it takes them. After a stall, the node may
     /// not know that a topic has become private.
@@ -204,7 +205,10 @@ extension Ledger {
     package var peerShortage: UInt64? { nil }
 
     /// By default, no node is short of memory.
-    package func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool { true }
+    package func allowsGrowth(by user: String, isEssential: Bool) -> Bool { true }
+
+    /// By default, there are no allowances.
+    package func chargeGrowth(_ bytes: Int, to user: String) {}
 
     /// By default, a disk is never low on space.
     package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? { nil }

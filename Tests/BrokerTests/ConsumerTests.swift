@@ -248,6 +248,15 @@ struct ConsumerTests {
         #expect(refusals == [false, true])
     }
 
+    @Test("counts towards its user's allowance until it ends")
+    func allowance() {
+        let client = subscriber(.atLeastOnce)
+        #expect(bench.ledger.growth > 0)
+        send(.close(expiry: .zero, keepsWill: false), from: client)
+        replicate()
+        #expect(bench.ledger.growth == 0)
+    }
+
     @Test("counts its name and its will's headers as storage, and resumes if that is full", arguments: [false, true])
     func storageLimit(hasWill: Bool) {
         var settings = ShardSettings()

@@ -212,10 +212,12 @@ final class TestLedger: Ledger {
     var peerShortage: UInt64?
     /// Whether all users have used up what they may add in a shortage of memory.
     var isAllowanceUsedUp = false
+    /// The sum of all charges to the allowances.
+    private(set) var growth = 0
 
-    func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
-        !isAllowanceUsedUp || growth <= 0 || isEssential
-    }
+    func allowsGrowth(by user: String, isEssential: Bool) -> Bool { !isAllowanceUsedUp || isEssential }
+
+    func chargeGrowth(_ bytes: Int, to user: String) { growth += bytes }
 
     var topicCount: Int { registry.liveCount }
 

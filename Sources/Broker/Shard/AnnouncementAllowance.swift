@@ -9,7 +9,7 @@ struct AnnouncementAllowance {
     private let clusterLimit: Int
     /// The current shortage, and how many announcements the loop had when it first noticed this shortage.
     private var start: (shortage: UInt64, total: Int)?
-    /// How many announcements each user has made since then.
+    /// How many announcements each user has made since then. The counts start again when there are too many users.
     private var counts: [String: Int] = [:]
 
     /// - Parameter limit: see ``ShardSettings/announcementAllowance``.
@@ -27,6 +27,7 @@ struct AnnouncementAllowance {
         let own = (counts[user] ?? 0) + count
         let growth = total + count - (start?.total ?? total)
         guard growth <= (own <= limit ? Self.lightUserFactor * limit : limit) else { return false }
+        if counts.count > Self.lightUserFactor * limit { counts = [:] }
         counts[user] = own
         return true
     }

@@ -13,7 +13,9 @@ struct GrowthAllowances: Sendable {
     private static let allowanceCount = 4
 
     private let bytes: Int
-    private var usage: [String: Int] = [:]
+    /// What each user has added, and the part of it that counts towards `total`. That part is at most one allowance, so
+    /// that one user cannot use up the room of the others.
+    private var usage: [String: (used: Int, counted: Int)] = [:]
     private var total = 0
 
     /// - Parameter bytes: see ``SequencerSettings/allowanceBytes``.
@@ -26,16 +28,17 @@ struct GrowthAllowances: Sendable {
     ///   - isEssential: whether existing data cannot work without the write. Such a write may use a second allowance,
     ///     and other users cannot block it.
     func allows(_ user: String, nodes: Int, isEssential: Bool = false) -> Bool {
-        let (allowance, used) = (bytes / max(nodes, 1), usage[user] ?? 0)
+        let (allowance, used) = (bytes / max(nodes, 1), usage[user]?.used ?? 0)
         return isEssential ? used < 2 * allowance : used < allowance && total < Self.allowanceCount * allowance
     }
 
     /// Counts the bytes that a user has added. A negative number gives back what the user has added before.
-    mutating func charge(_ growth: Int, to user: String) {
-        let before = usage[user] ?? 0
-        let after = max(0, before + growth)
-        usage[user] = after > 0 ? after : nil
-        total += after - before
+    mutating func charge(_ growth: Int, to user: String, nodes: Int) {
+        let before = usage[user] ?? (used: 0, counted: 0)
+        let used = max(0, before.used + growth)
+        let counted = min(used, bytes / max(nodes, 1))
+        usage[user] = used > 0 ? (used, counted) : nil
+        total += counted - before.counted
     }
 
     mutating func reset() { self = GrowthAllowances(bytes: bytes) }

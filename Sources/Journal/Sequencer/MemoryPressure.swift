@@ -18,4 +18,7 @@ package enum MemoryPressure: Sendable {
 extension Draft {
     /// Whether the draft holds a client's data, and is not one of the node's internal records.
     var isOfClient: Bool { !topic.isTopLevelSystem || topic == .retained }
+
+    /// The user who has caused the write. For a schedule, that is its owner.
+    var user: String { row?.scheduleOwner ?? publisher }
 }

@@ -92,26 +92,22 @@ package struct Sequencer: Sendable {
     /// Whether this node or a peer is short of memory.
     package var isAnyNodeShortOfMemory: Bool { isPeerShortOfMemory || memoryPressure != .normal }
 
-    /// Counts data that a user stores outside of topics and rows, if a node is short of memory. Returns false if the
-    /// user may add no more.
+    /// Whether a user may store more data, as far as the shortage of a node is concerned. See ``GrowthAllowances``.
     ///
-    /// - Parameters:
-    ///   - growth: the additional memory in bytes; negative if the data shrinks.
-    ///   - isEssential: whether existing data cannot work without this growth.
-    package mutating func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
-        guard isAnyNodeShortOfMemory else { return true }
-        guard growth <= 0 || allowances.allows(user, nodes: registry.members.count, isEssential: isEssential) else {
-            return false
-        }
-        allowances.charge(growth, to: user)
-        return true
+    /// - Parameter isEssential: whether existing data cannot work without this growth.
+    package func allowsGrowth(by user: String, isEssential: Bool = false) -> Bool {
+        !isAnyNodeShortOfMemory || allowances.allows(user, nodes: registry.members.count, isEssential: isEssential)
+    }
+
+    /// Counts the bytes that a user has stored, if a node is short of memory. A negative number means freed bytes.
+    package mutating func chargeGrowth(_ bytes: Int, to user: String) {
+        if isAnyNodeShortOfMemory { allowances.charge(bytes, to: user, nodes: registry.members.count) }
     }
 
     /// Why a publisher may not add rows for lack of memory; nil if it may.
     private func shortageRefusal(of draft: Draft) -> SequencerRefusal? {
         if memoryPressure != .normal { return .shortOfMemory }
-        guard isPeerShortOfMemory, draft.isOfClient else { return nil }
-        return allowances.allows(draft.publisher, nodes: registry.members.count) ? nil : .allowanceUsedUp
+        return isPeerShortOfMemory && draft.isOfClient && !allowsGrowth(by: draft.user) ? .allowanceUsedUp : nil
     }
 
     /// The number of message ids that are remembered to recognize duplicates.
@@ -214,7 +210,7 @@ package struct Sequencer: Sendable {
             isSilent: known != nil, isEarlierCopy: known.map { copyTime < $0.time } ?? false,
             isSyncDeferred: !draft.isAwaited, into: &batch)
         if isPeerShortOfMemory, rows.count > rowsBefore, draft.isOfClient {
-            allowances.charge((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.publisher)
+            chargeGrowth((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.user)
         }
         if let key, let known {
             recent.setDuplicate(of: key, sequence: sequence)
@@ -317,9 +313,8 @@ package struct Sequencer: Sendable {
             if deletedNames?.allows(name, for: owner, in: registry, at: wall) == false {
                 return .failure(.tooManyDeletions)
             }
-            guard admitGrowth(GrowthAllowances.topicBytes, from: owner, isEssential: false) else {
-                return .failure(.allowanceUsedUp)
-            }
+            guard allowsGrowth(by: owner) else { return .failure(.allowanceUsedUp) }
+            chargeGrowth(GrowthAllowances.topicBytes, to: owner)
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
@@ -392,6 +387,7 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
+        if name.deadLetterSource == nil { chargeGrowth(-GrowthAllowances.topicBytes, to: topic.owner) }
         if heldNames.protects(topic), let entry = registry.entries[name] {
             // A peer may get this node's journal first. To hold the name, it must know the topic's owner and mask.
             if topic.creator != origin { _ = restateCreation(of: topic, at: wall, into: &batch) }

@@ -575,7 +575,7 @@ package final class ControlDriver: Sendable {
     }
 
     private func reportShortOfMemory(_ peers: [NodeID], _ core: Core) {
-        guard !peers.isEmpty else { return core.logger.notice("the other nodes have enough memory again") }
+        guard !peers.isEmpty else { return core.logger.notice("no other node reports a shortage of memory") }
         let names: [String] = peers.map { core.plane.membership.member($0)?.name ?? $0.description }
         core.logger.warning(
             """

@@ -25,7 +25,7 @@ final class LogMonitor: LogObserver {
     /// Sets the control plane, which is created after the log.
     func connect(control: ControlDriver) { state.withLock { $0.control = control } }
 
-    var isAnyNodeShortOfMemory: Bool { ledger.isShortOfMemory || ledger.peerShortage != nil }
+    var isAnyNodeShortOfMemory: Bool { ledger.isAnyNodeShortOfMemory }
 
     /// Counters of damage and repairs in the log. `pending` is the number of damaged ranges that may still be repaired.
     var repairs: (counters: RepairCounters, pending: Int) { state.withLock { $0.repairs } }

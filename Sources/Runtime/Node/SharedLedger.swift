@@ -63,8 +63,8 @@ package final class SharedLedger: Sendable {
     let isFullForPeers = Atomic(false)
     /// See ``Ledger/peerShortage``; 0 stands for nil. The loops read it for every subscription.
     private let peerShortageNumber = Atomic<UInt64>(0)
-    /// Whether ``Sequencer/memoryPressure`` is above normal. The log thread reads it in every iteration.
-    private let hasMemoryPressure = Atomic(false)
+    /// See ``ReplicaLedger/isShortOfMemory``. The log thread reads it in every iteration.
+    let isShortOfMemory = Atomic(false)
 
     /// How often the settings of one owner's topics may change while the disk is full. Further changes are refused.
     private static let fullDiskChangeLimit = 1_000
@@ -136,10 +136,7 @@ package final class SharedLedger: Sendable {
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
     /// Sets which writes this node refuses to save memory.
-    func setMemoryPressure(_ pressure: MemoryPressure) {
-        state.withLock { $0.sequencer.memoryPressure = pressure }
-        hasMemoryPressure.store(pressure != .normal, ordering: .relaxed)
-    }
+    func setMemoryPressure(_ pressure: MemoryPressure) { state.withLock { $0.sequencer.memoryPressure = pressure } }
 
     /// Sets whether another node is short of memory. If so, this node limits what its clients add.
     func setPeerShortOfMemory(_ isShort: Bool) {
@@ -157,13 +154,12 @@ package final class SharedLedger: Sendable {
         return number == 0 ? nil : number
     }
 
-    /// Whether this node is above its memory limit, and closing connections has not helped.
-    var isShortOfMemory: Bool { hasMemoryPressure.load(ordering: .relaxed) }
+    /// Whether this node or a peer is short of memory.
+    var isAnyNodeShortOfMemory: Bool { isShortOfMemory.load(ordering: .relaxed) || peerShortage != nil }
 
-    /// See ``Ledger/admitGrowth(_:from:isEssential:)``.
-    func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
-        guard isShortOfMemory || peerShortage != nil else { return true }
-        return state.withLock { $0.sequencer.admitGrowth(growth, from: user, isEssential: isEssential) }
+    /// See ``Ledger/chargeGrowth(_:to:)``.
+    func chargeGrowth(_ bytes: Int, to user: String) {
+        if isAnyNodeShortOfMemory { state.withLock { $0.sequencer.chargeGrowth(bytes, to: user) } }
     }
 
     /// Sets which topics refuse new messages from this node's clients. Used when the log's index runs out of memory.
@@ -484,9 +480,11 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var peerShortage: UInt64? { shared.peerShortage }
 
-    package func admitGrowth(_ growth: Int, from user: String, isEssential: Bool) -> Bool {
-        shared.admitGrowth(growth, from: user, isEssential: isEssential)
+    package func allowsGrowth(by user: String, isEssential: Bool) -> Bool {
+        !shared.isAnyNodeShortOfMemory || shared.read { $0.allowsGrowth(by: user, isEssential: isEssential) }
     }
+
+    package func chargeGrowth(_ bytes: Int, to user: String) { shared.chargeGrowth(bytes, to: user) }
 
     package var isMailboxFilling: Bool { shared.isMailboxFilling(loop) }
 
@@ -552,7 +550,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     package var hasRoom: Bool { !shared.isFullForPeers.load(ordering: .relaxed) }
 
-    package var isShortOfMemory: Bool { shared.isShortOfMemory }
+    package var isShortOfMemory: Bool { shared.isShortOfMemory.load(ordering: .relaxed) }
 
     package func skip(_ run: AbsentRange) -> Bool {
         guard shared.sequence(from: nil, { sequencer, _ in sequencer.skip(run) }) else { return false }

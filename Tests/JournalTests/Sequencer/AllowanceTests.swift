@@ -88,11 +88,20 @@ struct AllowanceTests {
     @Test("counts the net growth of other data, and gives essential growth a second allowance")
     mutating func otherData() {
         let full = 20 << 10
-        let steps: [(growth: Int, isEssential: Bool)] = [
-            (-full, false), (full, false), (1, false), (-1, false), (1, false), (full, true), (1, true),
-        ]
-        let answers = steps.map { sequencer.admitGrowth($0.growth, from: "eve", isEssential: $0.isEssential) }
-        #expect(answers == [true, true, false, true, true, true, false])
+        let answers: [[Bool]] = [-full, full, -1, full + 1, 10 * full].map { bytes in
+            sequencer.chargeGrowth(bytes, to: "eve")
+            return [false, true].map { sequencer.allowsGrowth(by: "eve", isEssential: $0) }
+        }
+        #expect(answers == [[true, true], [false, true], [true, true], [false, false], [false, false]])
+        #expect(sequencer.allowsGrowth(by: "ada"), "one user cannot use up the allowances of all")
+    }
+
+    @Test("lets a user replace a topic with another one")
+    mutating func deletion() throws {
+        var counts = [try createTopics(of: "eve")]
+        _ = try sequencer.destroy(try TopicName("t100"), at: wall, into: &batch).get()
+        counts.append(try createTopics(of: "eve"))
+        #expect(counts == [10, 1])
     }
 
     @Test("stops remembering more message ids when its own node is short of memory", arguments: [0, 60])

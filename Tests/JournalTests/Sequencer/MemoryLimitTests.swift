@@ -47,6 +47,13 @@ struct MemoryLimitTests {
         #expect(IndexShortage(usage: crowd, limit: 1_000) == .everybody)
     }
 
+    @Test("stops everybody during a node's shortage only if many owners have grown")
+    func growth() {
+        #expect(IndexShortage(growth: ["eve": 9_000, "ada": 49], limit: 1_000) == .owners(["eve"]))
+        let crowd = Dictionary(uniqueKeysWithValues: (1...14).map { ("user\($0)", 40) })
+        #expect(IndexShortage(growth: crowd, limit: 1_000) == .everybody)
+    }
+
     @Test("does not stop small owners because of other owners' tables")
     func tables() {
         let usage = ["eve": 1_500, "bob": 900, "ada": 49]

@@ -71,7 +71,21 @@ struct MemoryGuardTests {
             for (percent, expected) in [(110, MemoryPressure.high), (120, .critical), (118, .high), (99, .normal)] {
                 memory.set(used: Self.limit * percent / 100)
                 try await waitUntil { memory.pressure.withLock { $0 } == expected }
+                try await waitUntil { memory.isShort.withLock { $0 } == (expected != .normal) }
             }
+        }
+    }
+
+    @Test("reports a lasting shortage even while it still hopes to close connections")
+    func lastingShortage() async throws {
+        try await FrontFixture.run { fixture in
+            let blockade = await block(fixture.front.ports[0])
+            defer { blockade.signal() }
+            let memory = FakeMemory(used: Self.limit * 105 / 100)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            try await waitUntil { memory.isShort.withLock { $0 } }
+            #expect(memory.pressure.withLock { $0 } == .normal)
         }
     }
 
@@ -126,6 +140,7 @@ struct MemoryGuardTests {
             limit: Self.limit, ports: fixture.front.ports,
             gauge: MemoryGuard.Gauge(resident: { 2 * Self.limit }, inUse: { memory.measure() }),
             logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() },
+            setShortage: { isShort in memory.isShort.withLock { $0 = isShort } },
             setPressure: { pressure in memory.pressure.withLock { $0 = pressure } })
     }
 
@@ -172,6 +187,8 @@ struct MemoryGuardTests {
 private final class FakeMemory: Sendable {
     /// The pressure that the guard has reported last.
     let pressure = Mutex(MemoryPressure.normal)
+    /// Whether the guard has asked to tell the peers of a shortage.
+    let isShort = Mutex(false)
     private let state: Mutex<(used: Int, measurements: Int, wasInTask: Bool)>
 
     init(used: Int) { state = Mutex((used, 0, false)) }

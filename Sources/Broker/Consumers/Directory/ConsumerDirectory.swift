@@ -310,7 +310,7 @@ package struct ConsumerDirectory {
         } else if holder.record.status == .held, !isSuperseded(holder) {
             var record = holder.record
             if let snapshot { record.snapshot = snapshot }
-            if findRoom(for: &record, isAdmin: holder.isAdmin) != nil { record = holder.record }
+            if findRoom(for: &record, isAdmin: holder.isAdmin, isFinal: true) != nil { record = holder.record }
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
             cleanUp(record, &turn)
@@ -334,12 +334,12 @@ package struct ConsumerDirectory {
     ///
     /// The record of a consumer group counts toward the quota of one user in the group. If that user has no room, the
     /// method charges the record to another user in the group. So one full quota cannot block the whole group.
-    private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
-        guard let refusal = table.admit(record, isAdmin: isAdmin) else { return nil }
+    private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool, isFinal: Bool = false) -> Refusal? {
+        guard let refusal = table.refusal(of: record, isAdmin: isAdmin, isFinal: isFinal) else { return nil }
         var moved = record
         for user in usersOfGroups[record.key] ?? [] {
             moved.account = user
-            guard table.admit(moved, isAdmin: false) == nil else { continue }
+            guard table.refusal(of: moved, isAdmin: false, isFinal: isFinal) == nil else { continue }
             record = moved
             return nil
         }

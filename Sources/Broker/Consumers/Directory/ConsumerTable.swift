@@ -68,15 +68,21 @@ struct ConsumerTable {
     /// Returns an error if there is no room for the record, and nil otherwise. The cluster limits both the number of
     /// consumers and their total size. A user who is not an admin may use at most half of each limit.
     ///
-    /// While a node is short of memory, a record that is accepted counts towards its user's allowance.
-    func admit(_ record: ConsumerRecord, isAdmin: Bool) -> Refusal? {
+    /// - Parameter isFinal: whether the consumer is closing. It could lose messages if its last state were dropped, so
+    ///   the allowances of a shortage do not apply.
+    func refusal(of record: ConsumerRecord, isAdmin: Bool, isFinal: Bool) -> Refusal? {
         let before = self[record.key]
         if let refusal = limitRefusal(of: record, replacing: before, isAdmin: isAdmin) { return refusal }
-        let growth: Int =
-            before.map { record.memorySize - $0.memorySize } ?? record.key.memorySize + record.memorySize
-            + Self.overhead
-        let isEssential = before != nil && record.memorySize <= Self.smallRecord
-        return ledger.admitGrowth(growth, from: record.account, isEssential: isEssential) ? nil : .allowanceUsedUp
+        let (oldSize, newSize) = (Self.footprint(of: before), Self.footprint(of: record))
+        let fits = isFinal || newSize <= oldSize || ledger.allowsGrowth(by: record.account, isEssential: oldSize > 0)
+        return fits ? nil : .allowanceUsedUp
+    }
+
+    /// The memory that a record counts for in a shortage. An ended record counts for nothing, because it is soon
+    /// cleared.
+    private static func footprint(of record: ConsumerRecord?) -> Int {
+        guard let record, record.status != .ended else { return 0 }
+        return record.key.memorySize + record.memorySize + overhead
     }
 
     private func limitRefusal(of record: ConsumerRecord, replacing before: ConsumerRecord?, isAdmin: Bool) -> Refusal? {
@@ -118,7 +124,10 @@ struct ConsumerTable {
 
     /// Writes a record. Returns its local sequence number.
     mutating func write(_ record: ConsumerRecord) -> Result<UInt64, Refusal> {
-        write(record, to: ownRow(of: record.key) ?? unusedRow())
+        let growth = Self.footprint(of: record) - Self.footprint(of: self[record.key])
+        let result = write(record, to: ownRow(of: record.key) ?? unusedRow())
+        if case .success = result, growth != 0 { ledger.chargeGrowth(growth, to: record.account) }
+        return result
     }
 
     /// The earliest time at which this node may delete its copy of a consumer's record; nil if it has no copy or still

@@ -27,8 +27,19 @@ package enum IndexShortage: Equatable, Sendable {
     ///   - limit: the memory limit of the index, in bytes.
     package init(usage: [String: Int], tableBytes: Int = 0, limit: Int) {
         let (total, largest) = (usage.values.reduce(0, +), usage.values.max() ?? 0)
+        self.init(usage: usage, overuse: min(total - tableBytes - limit, total - largest), limit: limit)
+    }
+
+    /// Like ``init(usage:tableBytes:limit:)``, but judges the growth since a node has become short of memory, as if the
+    /// index had reached its limit then.
+    package init(growth: [String: Int], limit: Int) {
+        self.init(usage: growth, overuse: growth.values.reduce(0, +) - (growth.values.max() ?? 0), limit: limit)
+    }
+
+    /// - Parameter overuse: how many bytes beyond the limit lower the threshold.
+    private init(usage: [String: Int], overuse: Int, limit: Int) {
         let margin = max(1, reserve(beyond: limit, forUserWith: 0))
-        let excess = min(total - tableBytes - limit, total - largest) - margin
+        let excess = overuse - margin
         if excess >= margin {
             self = .everybody
         } else {
@@ -37,12 +48,13 @@ package enum IndexShortage: Equatable, Sendable {
         }
     }
 
-    /// Returns a shortage that also blocks `others`.
-    fileprivate func adding(_ others: [String]) -> IndexShortage {
-        switch self {
-        case .nobody: others.isEmpty ? .nobody : .owners(Set(others))
-        case .owners(let owners): .owners(owners.union(others))
-        case .everybody: .everybody
+    /// Returns a shortage that blocks the owners of both shortages.
+    fileprivate func union(_ other: IndexShortage) -> IndexShortage {
+        switch (self, other) {
+        case (.everybody, _), (_, .everybody): .everybody
+        case (.owners(let owners), .owners(let others)): .owners(owners.union(others))
+        case (_, .nobody), (.nobody, .owners([])): self
+        case (.nobody, _): other
         }
     }
 
@@ -151,14 +163,17 @@ package struct IndexBudget: Sendable {
         shortage =
             result.total > limit
             ? IndexShortage(usage: result.usage ?? [:], tableBytes: result.tableBytes, limit: limit) : .nobody
-        if isAnyNodeShortOfMemory { shortage = shortage.adding(ownersAboveAllowance(result.usage ?? [:])) }
+        if isAnyNodeShortOfMemory {
+            shortage = shortage.union(IndexShortage(growth: growth(to: result.usage ?? [:]), limit: limit))
+        }
         return shortage == before ? nil : shortage
     }
 
-    private mutating func ownersAboveAllowance(_ usage: [String: Int]) -> [String] {
+    /// How much each owner's usage has grown since the baseline. The first call sets the baseline.
+    private mutating func growth(to usage: [String: Int]) -> [String: Int] {
         let baseline = baseline ?? usage
         self.baseline = baseline
-        return usage.filter { reserve(beyond: limit, forUserWith: $0.value - (baseline[$0.key] ?? 0)) == 0 }.map(\.key)
+        return usage.reduce(into: [:]) { $0[$1.key] = max(0, $1.value - (baseline[$1.key] ?? 0)) }
     }
 
     /// Adds the index sizes of the next `topicCount` topics to the running measurement. Returns the measurement once it

@@ -49,15 +49,18 @@ package struct MemoryGuard: Sendable {
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
     ///   - defragment: called when much of the heap is unused. It must not block.
+    ///   - setShortage: called with true when closing connections has not brought the node below its limit in time,
+    ///     and with false when it is below the limit again.
     ///   - setPressure: called whenever the node must refuse more writes, or may accept more.
     package init(
         limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
-        defragment: @escaping @Sendable () -> Void = {}, setPressure: @escaping @Sendable (MemoryPressure) -> Void
+        defragment: @escaping @Sendable () -> Void = {}, setShortage: @escaping @Sendable (Bool) -> Void = { _ in },
+        setPressure: @escaping @Sendable (MemoryPressure) -> Void
     ) {
         thread = LinkThread(name: "roost-memory") { [mailbox] in
             var watch = MemoryWatch(
                 limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge, logger: logger,
-                setPressure: setPressure)
+                setShortage: setShortage, setPressure: setPressure)
             watch.run(defragment: defragment)
         }
     }
@@ -87,13 +90,14 @@ private struct MemoryWatch {
     private static let intervals = 50...2_000
     private static let warningInterval: Duration = .seconds(60)
     /// How long memory use may stay at the critical level before the node refuses messages. During this time, the guard
-    /// tries to free memory by closing connections.
+    /// tries to free memory by closing connections. The node also waits this long before it tells its peers.
     private static let evictionTime: Duration = .seconds(1)
     private static let overestimateLimit = 1_024
 
     private let limit: Int
     private let gauge: MemoryGuard.Gauge
     private let logger: Logger
+    private let setShortage: (Bool) -> Void
     private let setPressure: (MemoryPressure) -> Void
     private var loops: LoopSurvey
     private var emergency: MemoryEmergency
@@ -113,15 +117,21 @@ private struct MemoryWatch {
     private var pressure = MemoryPressure.normal {
         didSet { if pressure != oldValue { setPressure(pressure) } }
     }
+    /// Since when the memory use has been above the limit; nil if it is not.
+    private var aboveLimitSince: MonotonicTime?
+    private var isShort = false {
+        didSet { if isShort != oldValue { setShortage(isShort) } }
+    }
 
     init(
         limit: Int, loops: LoopSurvey, gauge: MemoryGuard.Gauge, logger: Logger,
-        setPressure: @escaping (MemoryPressure) -> Void
+        setShortage: @escaping (Bool) -> Void, setPressure: @escaping (MemoryPressure) -> Void
     ) {
         self.limit = limit
         self.loops = loops
         self.gauge = gauge
         self.logger = logger
+        self.setShortage = setShortage
         self.setPressure = setPressure
         emergency = MemoryEmergency(limit: limit)
         lastResort = emergency
@@ -173,6 +183,7 @@ private struct MemoryWatch {
         usedAtLastEviction = nil
         lastResort = MemoryEmergency(limit: limit)
         pressure = .normal
+        (aboveLimitSince, isShort) = (nil, false)
     }
 
     /// Updates `pressure`, which decides which writes the node refuses. Called while the node is over its memory limit.
@@ -180,6 +191,10 @@ private struct MemoryWatch {
     /// - Parameter mayEvict: true if the node might still free enough memory by closing connections.
     private mutating func updatePressure(used: Int, mayEvict: Bool) {
         let now = LinkClock.now()
+        // The peers must hear of a shortage even if a client keeps opening connections for the guard to close.
+        let since = aboveLimitSince ?? now
+        aboveLimitSince = since
+        if !mayEvict || now - since >= Self.evictionTime { isShort = true }
         criticalSince = used > emergency.criticalLevel ? criticalSince ?? now : nil
         guard let criticalSince else {
             if !mayEvict || pressure == .critical { pressure = .high }
