@@ -62,8 +62,7 @@ extension Replication {
         flush(in: &turn)
     }
 
-    /// Checks the next requests in turn, because time has passed and the peers may have changed. Then continues the
-    /// repair.
+    /// Checks the next requests for timeouts and for changes of the members. Then continues the repair.
     mutating func checkRepairs(in turn: inout ReplicationTurn) {
         guard !repairs.isEmpty else { return }
         lastCheckStep = turn.now

@@ -51,7 +51,7 @@ package struct InterestUpdates {
         /// The topics that were found by their exact names, and not by the search. The values are the topics' numbers,
         /// which are much faster to sort than long names; 0 if the topic was not looked up.
         private var named: [TopicName: UInt64] = [:]
-        /// The topics that the search has found. ``drainFound()`` empties this list and `named`.
+        /// The topics that the search has found.
         private var searched: [TopicName] = []
 
         init(_ change: Change, topics: PublishedTopics, stepSize: Int) {
@@ -61,12 +61,14 @@ package struct InterestUpdates {
             position = topics.lastNumber
         }
 
-        /// The topics that this node will start to forward.
+        /// The topics that this node will start to forward, and that were found since the last ``drainFound()``.
         ///
         /// Topics that the peer already subscribes to are left out, because their messages may still be in transit. If
         /// an offset overtook those messages, the peer would think that they were lost.
         var found: [TopicName] { searched + named.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.map(\.key) }
 
+        /// Returns ``found`` and empties it. A large change is staged in hash order, so the step in which a topic is
+        /// found by its name differs from run to run.
         mutating func drainFound() -> [TopicName] {
             defer { (searched, named) = ([], [:]) }
             return found
