@@ -10,8 +10,11 @@ package struct LogSettings: Sendable {
     /// How many index entries one compaction checks in vain while it searches for expired messages. Default 1,000,000,
     /// which takes about 0.1 s. The next compaction continues the search.
     package var expiryBudget = 1_000_000
-    /// How many index entries one step of a read skips, or drops because of retention. Default 65,536. A survey or a
-    /// read in the mode `following` then ends its page. Other reads pause (``ReadProgress``).
+    /// How many index entries one step of a read skips. Default 65,536. A read in the mode `following` then ends its
+    /// page. Other reads pause (``ReadProgress``), unless the topic has rows or the read has had to start again.
+    ///
+    /// Before that, a read drops the messages that exceed the retention. It has a separate budget of this size for
+    /// them, and pauses when that runs out. A survey has one budget for both, and then ends its page.
     package var skipLimit = 65_536
     /// The maximum number of messages kept for one memory topic. Default 1,000.
     package var ringMessages = 1_000

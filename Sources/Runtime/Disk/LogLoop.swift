@@ -437,7 +437,7 @@ struct LogLoop: ~Copyable {
             if isRetry {
                 page = try log.read(possible, at: clocks().wall)
             } else if let ticket = try log.prepareRead(possible, at: clocks().wall, resuming: pause) {
-                if let next = ticket.pause { return reads.add(.topic(read, reply, cancellation, next)) }
+                if let next = ticket.pause { return reads.addPaused(.topic(read, reply, cancellation, next)) }
                 if ticket.needsDisk { return reads.start(.page(ticket, read, reply)) }
                 page = try ticket.perform(on: log.storage)
             }

@@ -5,8 +5,8 @@ import Model
 /// Read requests from clients, from peers and from the node itself.
 ///
 /// The log thread starts one read at a time, and checks for records to write in between. Reads of the same
-/// ``ReadClass`` start in order. A read that pauses goes to the back of its queue. The classes get equal shares of the
-/// thread's time, so none can starve another.
+/// ``ReadClass`` start in order. A read that pauses normally goes to the back of its queue (``addPaused(_:)``). The
+/// classes get equal shares of the thread's time, so none can starve another.
 ///
 /// The queue needs no size limit, because its sources are limited. Each event loop caps the reads of its clients
 /// (``ServiceQueues``), and each peer connection has only a few reads in progress. Reads that wait for a
@@ -48,6 +48,8 @@ struct ReadQueue {
         var ready = Deque<Read>()
         /// The number of reads that this thread has not finished yet.
         var inFlight = 0
+        /// The number of paused reads in `ready`.
+        var paused = 0
         /// How much more of the log thread's time this class has used than the others.
         var debt = Duration.zero
 
@@ -62,8 +64,11 @@ struct ReadQueue {
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
     private var nextCancellationCheck = MonotonicTime.zero
 
-    /// The maximum number of reads of one class in flight. Further reads wait, which bounds the memory that reads use.
+    /// The maximum number of reads of one class in flight. Further reads wait. Together with ``pausedLimit``, this
+    /// bounds the memory that reads use.
     private static let inFlightLimit = 16
+    /// The maximum number of paused reads of one class that let other reads go first. Each can hold part of a page.
+    private static let pausedLimit = 16
     /// A class with this much debt lets the others go first. Below it, clients go first, so that the deletion of a row
     /// does not normally overtake an earlier read of that row.
     private static let debtLimit = Duration.milliseconds(2)
@@ -91,6 +96,14 @@ struct ReadQueue {
 
     mutating func add(_ read: Read) { queues[read.readClass.rawValue].ready.append(read) }
 
+    /// Puts a read that has paused back in the queue. Beyond ``pausedLimit`` it goes to the front, so that it finishes
+    /// before another read starts to collect a page.
+    mutating func addPaused(_ read: Read) {
+        let index = read.readClass.rawValue
+        if queues[index].paused < Self.pausedLimit { add(read) } else { resume(read) }
+        queues[index].paused += 1
+    }
+
     /// Puts `read` back in the queue after its disk access. It goes to the front, because it has already waited its
     /// turn.
     mutating func resume(_ read: Read) { queues[read.readClass.rawValue].ready.prepend(read) }
@@ -101,7 +114,9 @@ struct ReadQueue {
         // Debts never fall below zero, so an idle class cannot save up time and then block the others.
         for index in queues.indices { queues[index].debt = max(.zero, queues[index].debt - lowest) }
         guard let index = queues.firstIndex(where: { $0.hasReady && $0.debt < Self.debtLimit }) else { return nil }
-        return queues[index].ready.popFirst()
+        guard let read = queues[index].ready.popFirst() else { return nil }
+        if case .topic(_, _, _, .some) = read { queues[index].paused -= 1 }
+        return read
     }
 
     /// Counts the time that the log thread has spent on a read.
@@ -144,6 +159,7 @@ struct ReadQueue {
     mutating func failAll(_ error: StorageError) {
         for index in queues.indices {
             while let read = queues[index].ready.popFirst() { read.fail(error) }
+            queues[index].paused = 0
         }
         for read in untilAppended + untilRepaired { read.fail(error) }
         (untilAppended, untilRepaired) = ([], [])

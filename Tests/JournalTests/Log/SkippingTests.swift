@@ -85,40 +85,89 @@ struct SkippingTests {
         #expect((page.more, page.reached, page.number) == (expected.more, expected.reached, expected.number))
     }
 
-    @Test(
-        "returns no later messages if the topic changes while a read of the newest ones pauses",
-        arguments: [
-            TopicRead.Mode.history(since: nil, until: nil), .history(since: .last(3), until: nil),
-            .numbered(NumberedRead(start: .newest, isBackward: true, through: 0)),
-        ])
-    mutating func changesDuringPauses(mode: TopicRead.Mode) throws {
-        var log = try open()
-        let records = [author.creation(retention: Retention(messages: 3_496))] + sparseMessages()
-        try log.store(records)
-        var writer = author
-        let (page, _) = try perform(request(mode, limit: 10), in: &log) { log in
-            try log.store((0..<20).map { _ in writer.message(.third, time: 5_000) })
-            _ = log.statistics(of: .news, generation: 1, at: .at(20_000))
+    /// Appends `later` during each of the read's pauses in turn. The page must equal that of a read without pauses,
+    /// either before or after the append.
+    private func expectUnpausedPage(of read: TopicRead, records: [Sequenced], later: [Sequenced]) throws {
+        func summary(_ page: TopicPage) -> String {
+            "\(page.sequences) \(page.gaps) more \(page.more) at \(page.reached) number \(page.number ?? 0)"
         }
-        #expect(writer.sequence > author.sequence)
-        #expect(page.times.suffix(3) == [2_401, 3_100, 3_801])
+        var unlimited = try open(skipLimit: .max)
+        let possible = try [records, later].map { batch in
+            try unlimited.store(batch)
+            return summary(try perform(read, in: &unlimited).page)
+        }
+        for turn in 1...100 {
+            var (log, pauses) = (try open(), 0)
+            try log.store(records)
+            let (page, _) = try perform(read, in: &log) { log in
+                pauses += 1
+                guard pauses == turn else { return }
+                try log.store(later)
+                _ = log.statistics(of: .news, generation: 1, at: .at(20_000))
+            }
+            #expect(pauses > 0)
+            #expect(possible.contains(summary(page)), "pause \(turn)")
+            if pauses <= turn { break }
+        }
     }
 
-    @Test("does not replace a message that is dropped during a pause with a later one")
-    mutating func dropDuringPause() throws {
-        var log = try open()
-        try log.store([author.creation(retention: Retention(messages: 402))] + expired(1_000..<1_150))
-        try log.store([author.message(time: 1_150)] + expired(1_151..<1_401) + [author.message(time: 1_401)])
-        let read = request(.numbered(NumberedRead(start: .newest, isBackward: true, through: 0)), limit: 10)
-        var (writer, pauses) = (author, 0)
-        let (page, _) = try perform(read, in: &log) { log in
-            pauses += 1
-            // By now, the read has counted both messages, but has collected neither.
-            guard pauses == 4 else { return }
-            try log.store((0..<200).map { _ in writer.message(time: 5_000) })
-            _ = log.statistics(of: .news, generation: 1, at: .at(20_000))
+    /// Messages of which every 100th is live, so that a read cannot skip a whole block of the index.
+    private mutating func mostlyExpired(_ times: Range<UInt64>) -> [Sequenced] {
+        times.map { author.message(time: $0, expiry: $0.isMultiple(of: 100) ? nil : 10_000) }
+    }
+
+    @Test("returns a message once if an earlier copy arrives during a pause", arguments: [nil, ReadStart.beginning])
+    mutating func copyArrives(since: ReadStart?) throws {
+        var records = [author.creation()] + mostlyExpired(1_000..<1_250)
+        records += [author.message(time: 1_250, id: "a")] + mostlyExpired(1_251..<1_500)
+        let copy = author.message(.second, time: 1_249, id: "a")
+        try expectUnpausedPage(
+            of: request(.history(since: since, until: nil), limit: 10), records: records, later: [copy])
+    }
+
+    @Test("returns a message once if its first copy is dropped during a pause")
+    mutating func copyIsDropped() throws {
+        var records = [author.creation(retention: Retention(messages: 302)), author.message(time: 999, id: "a")]
+        records += mostlyExpired(1_000..<1_300) + [author.message(.second, time: 1_300, id: "a")]
+        let read = request(.history(since: .beginning, until: nil), limit: 10)
+        try expectUnpausedPage(of: read, records: records, later: [author.message(time: 5_000)])
+    }
+
+    @Test("leaves no hole in its page if messages are dropped during a pause", arguments: pausingModes)
+    mutating func dropDuringPause(mode: TopicRead.Mode) throws {
+        let records = [author.creation(retention: Retention(messages: 600))] + mostlyExpired(1_000..<1_600)
+        try expectUnpausedPage(of: request(mode, limit: 10), records: records, later: mostlyExpired(1_600..<1_850))
+    }
+
+    @Test("ignores the messages that arrive during a pause", arguments: pausingModes, [false, true])
+    mutating func appendDuringPause(mode: TopicRead.Mode, findsMessages: Bool) throws {
+        var records = [author.creation()]
+        if findsMessages {
+            records += mostlyExpired(1_000..<1_600)
+        } else {
+            // History would skip a single run of expired messages in one step.
+            guard case .numbered = mode else { return }
+            records += expired(1_000..<1_600)
         }
-        #expect(page.times == [1_401])
+        let read = request(mode, limit: 10)
+        try expectUnpausedPage(of: read, records: records, later: [author.message(time: 5_000)])
+        var (log, writer) = (try open(), author)
+        try log.store(records)
+        let (page, skips) = try perform(read, in: &log) { try $0.store([writer.message(time: 5_000)]) }
+        #expect(skips.allSatisfy { $0 <= Self.skipLimit })
+        #expect(page.reached == records.last?.sequence)
+    }
+
+    @Test("finishes applying the retention even if messages arrive faster than one step drops them")
+    mutating func retentionUnderLoad() throws {
+        var log = try open()
+        try log.store([author.creation(retention: Retention(messages: 1))] + expired(1_000..<1_450))
+        var (writer, pauses) = (author, 0)
+        _ = try perform(request(.history(since: nil, until: nil), limit: 10), in: &log) { log in
+            pauses += 1
+            if pauses < 20 { try log.store((0..<2 * Self.skipLimit).map { _ in writer.message(time: 5_000) }) }
+        }
+        #expect(pauses == 4)
     }
 
     @Test("drops the messages that exceed the retention in several steps")

@@ -24,6 +24,7 @@ package struct MessageIndex: Sendable {
         /// The approximate size on disk of the old row versions.
         var supersededBytes = 0
         var expiring = 0
+        var editCount = 0
         var ring: RecordBuffer?
     }
 
@@ -42,6 +43,8 @@ package struct MessageIndex: Sendable {
     var streamBytes: UInt64 { bytes - min(bytes, extras.value.rowBytes) }
     /// The number of messages that have a time to live and are not marked as expired yet.
     package var expiring: Int { extras.value.expiring }
+    /// Grows when an entry is restored, or when it expires or changes its state as a copy or as a damaged message.
+    var editCount: Int { extras.value.editCount }
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordBuffer? { extras.value.ring }
 
@@ -246,6 +249,7 @@ package struct MessageIndex: Sendable {
             uniqueKeysWithValues: partitions[number].restore(found.map(\.entry)).map { ($0.offset, Int($0.size)) })
         for (entry, message, record) in found where taken[entry.offset] != nil {
             count(entry, message, of: record, in: number)
+            extras.value.editCount += 1
         }
         return found.compactMap { taken[$0.entry.offset] }
     }
@@ -318,6 +322,7 @@ package struct MessageIndex: Sendable {
             guard let index = partitions[copy.partition].index(of: copy.sequence) else { continue }
             partitions[copy.partition][index].flags.subtract([.hasCopies, .hiddenFromHistory, .hiddenFromSubscribers])
             partitions[copy.partition][index].flags.formUnion(update.flags)
+            extras.value.editCount += 1
         }
     }
 
@@ -332,6 +337,7 @@ package struct MessageIndex: Sendable {
         let entry = partitions[partition][index]
         guard !entry.flags.contains(.damaged) else { return nil }
         partitions[partition][index].flags.insert(.damaged)
+        extras.value.editCount += 1
         if entry.flags.contains(.hasCopies) { apply(extras.value.duplicates.markGone(sequence, window: window)) }
         return entry
     }
@@ -348,6 +354,7 @@ package struct MessageIndex: Sendable {
                 let location = Int(entry.position)..<Int(entry.position) + Int(entry.size)
                 let isDamaged = ranges.contains { $0.overlaps(location) }
                 guard isDamaged != entry.flags.contains(.damaged) else { continue }
+                extras.value.editCount += 1
                 if isDamaged {
                     partitions[number][index].flags.insert(.damaged)
                     if entry.flags.contains(.hasCopies) {
@@ -375,6 +382,7 @@ package struct MessageIndex: Sendable {
         let flags = entry.flags
         (entry.position, entry.size, entry.flags) = (UInt32(position), UInt32(size), flags.subtracting(.damaged))
         partitions[number][index] = entry
+        if flags.contains(.damaged) { extras.value.editCount += 1 }
         if flags.isSuperset(of: [.damaged, .hasCopies]) { restoreCopy(number, index) }
         return true
     }
@@ -470,7 +478,10 @@ package struct MessageIndex: Sendable {
     ) -> EntryPosition? {
         guard expiring > 0 else { return nil }
         var expiredCount = 0
-        defer { extras.value.expiring -= expiredCount }
+        defer {
+            extras.value.expiring -= expiredCount
+            extras.value.editCount += expiredCount
+        }
         for number in partitions.indices where number >= start.partition {
             let first = number == start.partition ? start.entry : 0
             let next = partitions[number].expire(at: now, from: first, budget: &budget) { entry in

@@ -16,13 +16,13 @@ extension Log {
         budget: inout SkipBudget
     ) -> (page: TopicPage, count: Int)? {
         let now = progress.now
-        var page = TopicPage(reached: appendedThrough)
+        var page = TopicPage(reached: progress.reached)
         guard let numbers = numbers(for: read, in: topic) else { return (page, 0) }
         switch numbered.start {
         case .oldest: page.cursor = numbers.cursor(at: 0)
-        case .newest: page.cursor = numbers.cursor(at: appendedThrough)
+        case .newest: page.cursor = numbers.cursor(at: progress.reached)
         case .cursor(let cursor): page.cursor = numbers.withoutForgotten(cursor)
-        case .number(let number): page.cursor = numbers.cursor(through: number, notAfter: appendedThrough)
+        case .number(let number): page.cursor = numbers.cursor(through: number, notAfter: progress.reached)
         case .formerNumber(let number, let epoch, let current, let restart):
             guard keepsNumbers(of: epoch, before: current, in: read.topic, at: now) else { return (page, 0) }
             page.cursor = numbers.cursor(through: number, notAfter: restart)
@@ -30,7 +30,7 @@ extension Log {
             page.number = numbers.number(of: receipt)
             return (page, 0)
         }
-        page.number = numbers.number(at: appendedThrough)
+        page.number = numbers.number(at: progress.reached)
         guard numbered.isBackward, read.messageLimit > 0 else { return (page, read.messageLimit) }
         var search = progress.search ?? BackwardSearch(cursor: page.cursor)
         let first = numbers.startOfPage(&search, limits: &progress.limits, at: now, budget: &budget)

@@ -34,18 +34,27 @@ extension Log {
     ) throws(StorageError) -> PageTicket? {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
-        var drops = SkipBudget(limit: settings.skipLimit)
-        guard pause?.progress != nil || enforceRetention(on: key, at: now, budget: &drops) else {
-            return PageTicket(page: TopicPage(), items: [], skipCount: drops.used, pause: .init(progress: nil))
+        // If the index has changed, the rest of the page may not fit what the read has collected. The read then starts
+        // again. It does not pause this time, because the index could keep changing.
+        let restarts = pause?.progress.map { isOutdated($0, of: key) } ?? false
+        let resumed = restarts ? nil : pause?.progress
+        var drops = SkipBudget(limit: restarts ? .max : dropLimit(after: pause))
+        // A read that has begun its page skips the retention, which would change the index under it.
+        guard resumed != nil || enforceRetention(on: key, at: now, budget: &drops) else {
+            return pausedTicket(nil, skipCount: drops.used)
         }
         // Work on a copy of the topic's index. If the read finds damaged messages, they are marked in the copy, and the
         // copy replaces the original.
         var topic = topics[key] ?? topics.empty
-        var progress = pause?.progress ?? ReadProgress(now: now, reached: appendedThrough, limits: PageLimits(read))
+        var progress = resumed ?? ReadProgress(now: now, reached: appendedThrough, limits: PageLimits(read))
         var step = ReadStep(
             reader: RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads, items: progress.items),
-            budget: SkipBudget(limit: skipLimit(of: read, in: topic)))
+            budget: SkipBudget(limit: restarts ? .max : skipLimit(of: read, in: topic)))
         let page = try advance(read, in: topic, progress: &progress, step: &step)
+        if page == nil, resumed == nil {
+            progress.end = topic.cursor(before: topic.partitions.map(\.count))
+            progress.version = IndexVersion(of: topic, through: progress.reached)
+        }
         let damaged = step.damaged
         if !damaged.isEmpty {
             for (partition, sequence) in damaged {
@@ -57,16 +66,34 @@ extension Log {
         }
         guard let page else {
             progress.items = step.reader.items
-            progress.end = progress.end ?? topic.cursor(before: topic.partitions.map(\.count))
-            return PageTicket(
-                page: TopicPage(), items: [], skipCount: step.budget.used, pause: .init(progress: progress))
+            return pausedTicket(progress, skipCount: step.budget.used)
         }
         let ticket = PageTicket(page: page, items: step.reader.items, skipCount: step.budget.used)
         if read.waitsForRepairs, repairs.isPending, isLacking(ticket, of: read) { return nil }
         return ticket
     }
 
-    /// A read of a table never pauses, because it could miss a row that is updated during the pause.
+    private func pausedTicket(_ progress: ReadProgress?, skipCount: Int) -> PageTicket {
+        let pause = PageTicket.Pause(progress: progress, appendedThrough: appendedThrough)
+        return PageTicket(page: TopicPage(), items: [], skipCount: skipCount, pause: pause)
+    }
+
+    private func isOutdated(_ progress: ReadProgress, of key: TopicGeneration) -> Bool {
+        progress.version != IndexVersion(of: topics[key] ?? topics.empty, through: progress.reached)
+    }
+
+    /// How many messages one step may drop. Each record that was appended during the pause adds one, so that the topic
+    /// shrinks from step to step however fast it receives messages.
+    private func dropLimit(after pause: PageTicket.Pause?) -> Int {
+        let appended = appendedThrough.subtractingWithSaturation(pause?.appendedThrough ?? appendedThrough)
+        return Int(clamping: appended.addingWithSaturation(UInt64(clamping: settings.skipLimit)))
+    }
+
+    /// How many entries one step may skip. There is no limit in a topic that has rows, whether or not it is a table,
+    /// because the read could miss a row that is updated during a pause.
+    ///
+    /// A read in the mode `following` always has the limit. It ends its page there instead of pausing, and a later page
+    /// has the updated row.
     private func skipLimit(of read: TopicRead, in topic: MessageIndex) -> Int {
         if case .following = read.mode { return settings.skipLimit }
         return topic.rows.isEmpty ? settings.skipLimit : .max
@@ -119,8 +146,6 @@ extension Log {
         _ numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, progress: inout ReadProgress,
         step: inout ReadStep
     ) throws(StorageError) -> TopicPage? {
-        // Messages can be dropped during a pause. A backward read must not fill their places with later messages.
-        let isResumedBackward = progress.search != nil
         let numbers = numbers(for: read, in: topic)
         if progress.page == nil {
             guard let (first, count) = start(of: numbered, read, in: topic, progress: &progress, budget: &step.budget)
@@ -131,10 +156,10 @@ extension Log {
         var page = progress.page ?? TopicPage()
         var reader = SubscriberReader(
             topic: topic, cursor: page.cursor, after: 0, now: progress.now, limits: progress.limits, numbers: numbers,
-            through: isResumedBackward ? progress.search?.newest ?? .max : .max)
+            through: progress.reached)
         let part = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged)
         (page.cursor, page.more) = (part.cursor, part.more)
-        page.reached = numbered.isBackward ? progress.reached : appendedThrough
+        page.reached = progress.reached
         page.gaps += part.gaps
         page.numbers.merge(part.numbers) { $1 }
         page.number = numbers?.number(at: page.reached)

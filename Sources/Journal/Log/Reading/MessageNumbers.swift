@@ -101,7 +101,6 @@ struct MessageNumbers {
                 guard limits.hasRoom(for: topic.pageCost(of: entry)) else { break }
                 limits.countMessage(topic.pageCost(of: entry))
                 search.count += 1
-                search.newest = max(search.newest, entry.sequence)
             } else if budget.isExhausted {
                 search.cursor = topic.cursor(before: next)
                 return nil

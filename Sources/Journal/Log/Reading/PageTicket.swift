@@ -6,7 +6,8 @@ package struct PageTicket: Sendable {
     /// The page without its messages.
     let page: TopicPage
     let items: [RecordReader.Item]
-    /// How much of its ``LogSettings/skipLimit`` this step of the read has used.
+    /// How much of its ``SkipBudget`` this step of the read has used. If the step has paused while it applied the
+    /// retention, this is the number of dropped messages. Otherwise drops are not included.
     package let skipCount: Int
     /// Set if the read has paused. In that case, do not perform the ticket. Do other work, and then pass this value to
     /// ``Log/prepareRead(_:at:resuming:)``.
@@ -16,6 +17,8 @@ package struct PageTicket: Sendable {
     package struct Pause: Sendable {
         /// Nil if the read is still applying the retention.
         let progress: ReadProgress?
+        /// The last local sequence number when the read paused.
+        let appendedThrough: UInt64
     }
 
     /// Whether at least one message must be read from disk because it is not in memory.

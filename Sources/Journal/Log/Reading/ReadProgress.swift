@@ -2,8 +2,9 @@ import Model
 
 /// The state of a read that has paused at ``LogSettings/skipLimit``.
 ///
-/// The log changes during a pause, so positions are stored as offsets. The state holds no copy of the index, because
-/// the next append would then have to duplicate the index.
+/// The read returns the topic as it was in the first step, and ignores later messages. The state holds no copy of the
+/// index, because the next append would then have to duplicate the index. So the read can continue only while the
+/// entries of that first step are unchanged (``IndexVersion``).
 package struct ReadProgress: Sendable {
     /// When the read began. This time decides in all steps which messages have expired.
     let now: WallTime
@@ -11,6 +12,8 @@ package struct ReadProgress: Sendable {
     let reached: UInt64
     /// Where the topic ended when the read began; nil before the first pause.
     var end: Cursor?
+    /// The version of the index when the read began; nil before the first pause.
+    var version: IndexVersion?
     /// The search for the first message of the page, if the read needs one.
     var search: BackwardSearch?
     /// The page so far, without its messages; nil until the read has found its start.
@@ -20,19 +23,35 @@ package struct ReadProgress: Sendable {
     var history: HistoryReader.Position?
 }
 
+/// Tells whether a topic's index has changed in any way other than by new messages.
+struct IndexVersion: Equatable, Sendable {
+    private let editCount: Int
+    private var entryCount = 0
+    /// The sum of the last dropped offsets of all partitions. It also shows the drop of a message after `sequence`.
+    private var dropped: UInt64 = 0
+
+    /// - Parameter sequence: the messages after this local sequence number count as new.
+    init(of topic: MessageIndex, through sequence: UInt64) {
+        editCount = topic.editCount
+        for partition in topic.partitions {
+            entryCount += partition.firstIndex { $0.sequence > sequence }
+            dropped &+= partition.droppedThrough
+        }
+    }
+}
+
 /// The state of a search that counts messages from the newest to the oldest.
 struct BackwardSearch: Sendable {
     /// The search has yet to visit the entries up to this cursor.
     var cursor: Cursor
     /// How many messages the search has found.
     var count = 0
-    /// The local sequence numbers of the newest message found and of the oldest entry visited. Only a search by message
-    /// number sets them.
-    var newest: UInt64 = 0
+    /// The local sequence number of the oldest entry visited. Only a search by message number sets it.
     var oldest = UInt64.max
 }
 
-/// Counts the index entries that one step of a read visits without returning them.
+/// Limits the work of one step. It counts the index entries that a read skips, all entries that the search for the last
+/// N messages passes, or the messages that the retention drops.
 struct SkipBudget {
     private let limit: Int
     private(set) var used = 0

@@ -8,7 +8,7 @@ struct SubscriberReader {
     private let isForGroup: Bool
     private let showsCopies: Bool
     private let numbers: MessageNumbers?
-    /// The page ends before the first message with a higher local sequence number.
+    /// The reader ignores entries with a higher local sequence number, because they have arrived during a pause.
     private let through: UInt64
     private(set) var limits: PageLimits
     /// Whether the page has ended because the ``SkipBudget`` was exhausted.
@@ -88,9 +88,7 @@ struct SubscriberReader {
         while let index = nextWalk(), let entry = walks[index].entry {
             let number = walks[index].partition
             if isShown(entry) {
-                guard limits.hasRoom(for: topic.pageCost(of: entry)), !(reader.isExhausted && limits.mayEndEarly),
-                    entry.sequence <= through
-                else {
+                guard limits.hasRoom(for: topic.pageCost(of: entry)), !(reader.isExhausted && limits.mayEndEarly) else {
                     page.more = true
                     break
                 }
@@ -127,7 +125,7 @@ struct SubscriberReader {
         var best: Int?
         var least = UInt64.max
         for index in walks.indices {
-            guard let sequence = walks[index].entry?.sequence else { continue }
+            guard let sequence = walks[index].entry?.sequence, sequence <= through else { continue }
             if sequence < least { (best, least) = (index, sequence) }
         }
         return best
