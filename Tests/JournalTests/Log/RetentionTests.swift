@@ -50,7 +50,7 @@ struct RetentionTests {
         var changes = [budget.update(from: log, mayHaveShrunk: false)]
         budget.setShortOfMemory(true)
         changes.append(budget.update(from: log, mayHaveShrunk: false))
-        try log.store((1...200).map { author.message(id: "new\($0)") })
+        try log.store((1...200).map { _ in author.message() })
         try log.store((1...5_000).map { author.message(topic: growing, id: "\($0)") })
         changes.append(budget.update(from: log, mayHaveShrunk: false))
         budget.setShortOfMemory(false)
