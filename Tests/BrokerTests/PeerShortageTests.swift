@@ -62,15 +62,32 @@ struct PeerShortageTests {
         #expect(counts == [5, 5, 5, 5, 0])
     }
 
-    @Test("lets a user replace subscriptions, and starts again in the next shortage")
+    @Test("does not show a user whether somebody else has the same filter", arguments: [false, true])
+    func hidesOtherSubscribers(isShared: Bool) {
+        let other = bench.open(1, Principal(user: "ada", roles: ["user"]))
+        if isShared { bench.send(.follow("old/0/#"), from: other) }
+        #expect(acceptedCount(from: eve) { .follow("a/\($0)/#") } == 5)
+        bench.send(.unsubscribe([filter("old/0/#")]), from: eve)
+        #expect(acceptedCount(from: eve) { .follow("b/\($0)/#") } == 0)
+    }
+
+    @Test("admits further users when subscriptions end")
     func countsNetGrowth() {
+        for user in 1...10 {
+            let client = bench.open(UInt32(user), Principal(user: "user\(user)", roles: ["user"]))
+            #expect(acceptedCount(from: client) { .follow("new/\(user)/\($0)/#") } == 5)
+            bench.close(client)
+            bench.runUntilIdle()
+        }
+    }
+
+    @Test("renews the allowances in the next shortage")
+    func renewal() {
         var counts = [acceptedCount(from: eve) { .follow("a/\($0)/#") }]
-        for number in 0..<10 { bench.send(.unsubscribe([filter("old/\(number)/#")]), from: eve) }
-        counts.append(acceptedCount(from: eve) { .follow("b/\($0)/#") })
         bench.ledger.peerShortage = nil
-        counts.append(acceptedCount(from: eve) { .follow("c/\($0)/#") })
+        counts.append(acceptedCount(from: eve) { .follow("b/\($0)/#") })
         bench.ledger.peerShortage = 2
-        counts.append(acceptedCount(from: eve) { .follow("d/\($0)/#") })
-        #expect(counts == [5, 10, 30, 5])
+        counts.append(acceptedCount(from: eve) { .follow("c/\($0)/#") })
+        #expect(counts == [5, 30, 5])
     }
 }

@@ -127,7 +127,7 @@ extension Refusal {
 
     /// The answer to a subscription that other nodes would have to remember while one of them is short of memory.
     package static let peerIsShortOfMemory = Refusal.unavailable(
-        "another node is short of memory (limits.memory-bytes): end other subscriptions, or subscribe again later")
+        "another node is short of memory (limits.memory-bytes): subscribe again later")
 
     /// The answer to a user who keeps adding stored data while a node is short of memory.
     package static let allowanceUsedUp = Refusal.unavailable(

@@ -1,10 +1,11 @@
 /// Limits what an event loop announces to the other nodes while one of them is short of memory. Every node keeps a copy
 /// of the loop's filters, presence entries and subscriber counts, and cannot refuse them.
 ///
-/// Only net growth counts, so clients can keep subscribing while others unsubscribe.
+/// A user gets no room back by unsubscribing. The loop's total shows whether somebody else has the same filter, so it
+/// must not decide how much one user may add. It only limits all users together.
 struct AnnouncementAllowance {
-    /// Users who have announced less than the limit may make the total grow by this multiple of the limit.
-    private static let lightUserFactor = 4
+    /// By how many allowances the loop's total may grow.
+    private static let allowanceCount = 4
 
     private let clusterLimit: Int
     /// The current shortage, and how many announcements the loop had when it first noticed this shortage.
@@ -26,8 +27,8 @@ struct AnnouncementAllowance {
         if start?.shortage != shortage { (start, counts) = ((shortage, total), [:]) }
         let own = (counts[user] ?? 0) + count
         let growth = total + count - (start?.total ?? total)
-        guard growth <= (own <= limit ? Self.lightUserFactor * limit : limit) else { return false }
-        if counts.count > Self.lightUserFactor * limit { counts = [:] }
+        guard own <= limit, growth <= Self.allowanceCount * limit else { return false }
+        if counts.count > Self.allowanceCount * limit { counts = [:] }
         counts[user] = own
         return true
     }

@@ -35,7 +35,7 @@ package struct ShardSettings: Sendable {
     package var waitingWriteBytes = 64 << 20
     /// The memory for ``PeerOrders``, in bytes. By default, only the number of their elements is limited.
     package var peerOrderBytes = Int.max
-    /// By how many entries one user can increase what an event loop announces to the other nodes, while one of them is
+    /// How many new entries one user can make an event loop announce to the other nodes, while one of them is
     /// short of memory; default 4,096. The loop divides it by the cluster's size. See ``AnnouncementAllowance``.
     package var announcementAllowance = 4_096
 
