@@ -9,14 +9,24 @@ struct GrowthAllowances: Sendable {
     static let topicBytes = 2_048
     /// The memory that a new row takes on a node, in bytes. A large row counts as several: see ``RowSize``.
     static let rowBytes = 1_024
+    /// The memory that a node's first write to a table adds to the index, in bytes.
+    static let partitionBytes = 1_024
     /// How many allowances all users may use together.
     private static let allowanceCount = 4
 
     private let bytes: Int
-    /// What each user has added, and the part of it that counts towards `total`. That part is at most one allowance, so
-    /// that one user cannot use up the room of the others.
-    private var usage: [String: (used: Int, counted: Int)] = [:]
+    private var usage: [String: Usage] = [:]
     private var total = 0
+
+    /// What one user has added, in bytes.
+    private struct Usage {
+        var used = 0
+        /// The part that counts towards `total`. It is at most one allowance, so that one user cannot use up the room
+        /// of the others.
+        var counted = 0
+        /// The part that the user can get back.
+        var refundable = 0
+    }
 
     /// - Parameter bytes: see ``SequencerSettings/allowanceBytes``.
     init(bytes: Int) { self.bytes = bytes }
@@ -32,13 +42,19 @@ struct GrowthAllowances: Sendable {
         return isEssential ? used < 2 * allowance : used < allowance && total < Self.allowanceCount * allowance
     }
 
-    /// Counts the bytes that a user has added. A negative number gives back what the user has added before.
-    mutating func charge(_ growth: Int, to user: String, nodes: Int) {
-        let before = usage[user] ?? (used: 0, counted: 0)
-        let used = max(0, before.used + growth)
-        let counted = min(used, bytes / max(nodes, 1))
-        usage[user] = used > 0 ? (used, counted) : nil
-        total += counted - before.counted
+    /// Counts the bytes that a user has added. A negative number gives back refundable bytes.
+    ///
+    /// Topics and rows are not refundable. They may take less memory than they are charged, so a user could otherwise
+    /// trade old, small ones for large ones without limit.
+    mutating func charge(_ growth: Int, to user: String, isRefundable: Bool, nodes: Int) {
+        let before = usage[user] ?? Usage()
+        let change = max(growth, -before.refundable)
+        let used = before.used + change
+        let after = Usage(
+            used: used, counted: min(used, bytes / max(nodes, 1)),
+            refundable: before.refundable + (isRefundable ? change : 0))
+        usage[user] = used > 0 ? after : nil
+        total += after.counted - before.counted
     }
 
     mutating func reset() { self = GrowthAllowances(bytes: bytes) }

@@ -99,9 +99,13 @@ package struct Sequencer: Sendable {
         !isAnyNodeShortOfMemory || allowances.allows(user, nodes: registry.members.count, isEssential: isEssential)
     }
 
-    /// Counts the bytes that a user has stored, if a node is short of memory. A negative number means freed bytes.
-    package mutating func chargeGrowth(_ bytes: Int, to user: String) {
-        if isAnyNodeShortOfMemory { allowances.charge(bytes, to: user, nodes: registry.members.count) }
+    /// Counts the bytes that a user has stored outside of topics and rows, if a node is short of memory. A negative
+    /// number gives back what earlier calls in this shortage have counted.
+    package mutating func chargeGrowth(_ bytes: Int, to user: String) { charge(bytes, to: user, isRefundable: true) }
+
+    private mutating func charge(_ bytes: Int, to user: String, isRefundable: Bool = false) {
+        guard isAnyNodeShortOfMemory else { return }
+        allowances.charge(bytes, to: user, isRefundable: isRefundable, nodes: registry.members.count)
     }
 
     /// Why a publisher may not add rows for lack of memory; nil if it may.
@@ -176,6 +180,11 @@ package struct Sequencer: Sendable {
         if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
             return refuse(draft, to: topic, because: .diskShareUsedUp)
         }
+        // The index limit does not stop tables, so count the partition that a node's first write adds to the index.
+        let addsPartition = isPeerShortOfMemory && topic.kind == .table && draft.isOfClient && ownOffsets[topic] == 0
+        if addsPartition, known == nil, !allowsGrowth(by: draft.user, isEssential: true) {
+            return refuse(draft, to: topic, because: .allowanceUsedUp)
+        }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
@@ -210,8 +219,9 @@ package struct Sequencer: Sendable {
             isSilent: known != nil, isEarlierCopy: known.map { copyTime < $0.time } ?? false,
             isSyncDeferred: !draft.isAwaited, into: &batch)
         if isPeerShortOfMemory, rows.count > rowsBefore, draft.isOfClient {
-            chargeGrowth((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.user)
+            charge((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.user)
         }
+        if addsPartition { charge(GrowthAllowances.partitionBytes, to: draft.user) }
         if let key, let known {
             recent.setDuplicate(of: key, sequence: sequence)
             return .success(known.asRepeat(sequence: sequence))
@@ -314,7 +324,7 @@ package struct Sequencer: Sendable {
                 return .failure(.tooManyDeletions)
             }
             guard allowsGrowth(by: owner) else { return .failure(.allowanceUsedUp) }
-            chargeGrowth(GrowthAllowances.topicBytes, to: owner)
+            charge(GrowthAllowances.topicBytes, to: owner)
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
@@ -387,7 +397,6 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
-        if name.deadLetterSource == nil { chargeGrowth(-GrowthAllowances.topicBytes, to: topic.owner) }
         if heldNames.protects(topic), let entry = registry.entries[name] {
             // A peer may get this node's journal first. To hold the name, it must know the topic's owner and mask.
             if topic.creator != origin { _ = restateCreation(of: topic, at: wall, into: &batch) }

@@ -29,9 +29,11 @@ struct AllowanceTests {
         return nil
     }
 
-    private mutating func write(key: String, by user: String, id: String? = nil) throws -> SequencerRefusal? {
+    private mutating func write(key: String, to table: String = "table", by user: String, id: String? = nil) throws
+        -> SequencerRefusal?
+    {
         let draft = Draft(
-            topic: try TopicName("table"), event: "", key: key, publisher: user, source: "s", messageID: id,
+            topic: try TopicName(table), event: "", key: key, publisher: user, source: "s", messageID: id,
             timeToLive: nil, payload: [49], row: RowDraft(readers: .kept, rights: .all, writer: nil))
         if case .failure(let refusal) = sequencer.publish(draft, at: wall, into: &batch) { return refusal }
         return nil
@@ -65,7 +67,7 @@ struct AllowanceTests {
     @Test("counts new rows, and keeps accepting changes to existing ones")
     mutating func rows() throws {
         let count = try (0..<100).count { try write(key: "\($0)", by: "eve") == nil }
-        #expect(count == 20)
+        #expect(count == 19, "the first write also adds a partition")
         let refusals = [
             try write(key: "new", by: "eve"), try write(key: "0", by: "eve"), try write(key: "new", by: "ada"),
         ]
@@ -96,12 +98,28 @@ struct AllowanceTests {
         #expect(sequencer.allowsGrowth(by: "ada"), "one user cannot use up the allowances of all")
     }
 
-    @Test("lets a user replace a topic with another one")
+    @Test("gives no room for topics when a user deletes topics or frees other data")
     mutating func deletion() throws {
         var counts = [try createTopics(of: "eve")]
-        _ = try sequencer.destroy(try TopicName("t100"), at: wall, into: &batch).get()
+        _ = try sequencer.destroy(try TopicName("table"), at: wall, into: &batch).get()
+        sequencer.chargeGrowth(-1 << 20, to: "eve")
         counts.append(try createTopics(of: "eve"))
-        #expect(counts == [10, 1])
+        #expect(counts == [10, 0])
+    }
+
+    @Test("counts this node's first write to each table, even if the row exists")
+    mutating func partitions() throws {
+        let origin = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 20))
+        let own = sequencer
+        (sequencer, batch) = (Sequencer(start: SequencerStart(origin: origin)), [])
+        for number in 0..<100 {
+            _ = try create("t\(number)", kind: .table, owner: "eve")
+            _ = try write(key: "k", to: "t\(number)", by: "eve")
+        }
+        sequencer = own
+        for record in batch.map(\.record) { _ = sequencer.admit(record, at: wall, into: &batch) }
+        let count = try (0..<100).count { try write(key: "k", to: "t\($0)", by: "eve") == nil }
+        #expect(count == 40)
     }
 
     @Test("stops remembering more message ids when its own node is short of memory", arguments: [0, 60])
