@@ -88,6 +88,7 @@ struct LogLoop: ~Copyable {
         var hadParked = false
         if log.isShortOfSpace { stall(.full) }
         while !isClosing {
+            log.setShortOfMemory(observer.isShortOfMemory)
             checkIndex(mayHaveShrunk: false)
             let now = clocks().monotonic
             checkDiskSpace(at: now)

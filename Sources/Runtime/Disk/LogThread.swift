@@ -8,11 +8,14 @@ package protocol LogObserver: Sendable {
     func notify(_ notice: LogThread.Notice)
     /// Whether this node or a peer is short of memory. The log thread asks often, so this must be fast.
     var isAnyNodeShortOfMemory: Bool { get }
+    /// Whether this node is short of memory. It must be fast too.
+    var isShortOfMemory: Bool { get }
 }
 
 extension LogObserver {
     /// By default, nodes have no memory limit.
     package var isAnyNodeShortOfMemory: Bool { false }
+    package var isShortOfMemory: Bool { false }
 }
 
 /// Runs the node's log on its own thread. More threads do the slow disk work: one syncs, one compacts, and one reads

@@ -25,6 +25,8 @@ final class LogMonitor: LogObserver {
     /// Sets the control plane, which is created after the log.
     func connect(control: ControlDriver) { state.withLock { $0.control = control } }
 
+    var isShortOfMemory: Bool { ledger.isShortOfMemory.load(ordering: .relaxed) }
+
     var isAnyNodeShortOfMemory: Bool { ledger.isAnyNodeShortOfMemory }
 
     /// Counters of damage and repairs in the log. `pending` is the number of damaged ranges that may still be repaired.

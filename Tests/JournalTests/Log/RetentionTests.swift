@@ -373,6 +373,20 @@ struct RetentionTests {
         #expect(log.memoryBytes <= settings.ringsBytes)
     }
 
+    @Test("stops enlarging the history of memory topics while the node is short of memory")
+    mutating func ringsInShortage() throws {
+        var settings = LogSettings()
+        settings.ringsBytes = 40_000
+        var log = try Log.open(storage, settings: settings).log
+        try log.append([author.creation(durability: .memory)])
+        log.setShortOfMemory(true)
+        try log.append((0..<500).map { _ in author.message(isOfMemory: true) })
+        #expect((5_000...10_000).contains(log.memoryBytes))
+        log.setShortOfMemory(false)
+        try log.append((0..<500).map { _ in author.message(isOfMemory: true) })
+        #expect(log.memoryBytes > 30_000)
+    }
+
     @Test("keeps the messages of a memory topic when another user fills the memory")
     mutating func fairEviction() throws {
         var settings = LogSettings()

@@ -44,6 +44,8 @@ package struct RingUsage: Sendable {
     private static let shares = 8
 
     private let limit: Int
+    /// The lower limit that applies while the node is short of memory; nil at other times.
+    private var limitInShortage: Int?
     /// The messages of all topic owners, oldest first. To find a message's topic, look in `accounts[owner]`.
     /// Consecutive messages of one owner can share an entry, which has the sequence number of the last of them.
     private var order = Deque<(sequence: UInt64, owner: String)>()
@@ -59,6 +61,12 @@ package struct RingUsage: Sendable {
 
     /// - Parameter limit: the maximum size of all ring buffers together, in bytes.
     package init(limit: Int) { self.limit = limit }
+
+    /// In a shortage, the ring buffers stop growing, because peers keep sending messages. They may still fill a quarter
+    /// of the limit.
+    mutating func setShortOfMemory(_ isShort: Bool) {
+        limitInShortage = isShort ? limitInShortage ?? max(bytes, limit / 4) : nil
+    }
 
     /// Records the arrival of a new message in a topic of `owner`.
     ///
@@ -95,7 +103,7 @@ package struct RingUsage: Sendable {
 
     /// If the ring buffers use more than the limit, removes and returns the entry of the next message to drop.
     package mutating func popExcess() -> Arrival? {
-        guard bytes > limit else { return nil }
+        guard bytes > limitInShortage ?? limit else { return nil }
         if let owner = largestOwner, let oldest = accounts[owner]?.popFirst() { return oldest }
         while let (sequence, owner) = order.first {
             if let oldest = accounts[owner]?.arrivals.first, oldest.sequence <= sequence {
