@@ -42,6 +42,15 @@ struct PeerShortageTests {
         #expect(acceptedCount(from: eve) { .follow("disk/\($0)") } == 30)
     }
 
+    @Test("limits the large states of members who joined earlier", arguments: [(100, 30), (1_000, 5)])
+    func limitsStates(size: Int, expected: Int) {
+        bench.ledger.peerShortage = nil
+        _ = acceptedCount(from: eve) { .follow("disk/\($0)", presence: .member) }
+        bench.ledger.peerShortage = 2
+        let state = [UInt8](repeating: UInt8(ascii: "1"), count: size)
+        #expect(acceptedCount(from: eve) { .setPresence(topic("disk/\($0)"), state: state) } == expected)
+    }
+
     @Test("limits the wildcards of a consumer")
     func limitsConsumers() {
         let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1)

@@ -125,9 +125,9 @@ extension Refusal {
     package static let shortOfMemory = Refusal.unavailable(
         "this node is short of memory (limits.memory-bytes): subscribe again later")
 
-    /// The answer to a subscription that other nodes would have to remember while one of them is short of memory.
+    /// The answer to a subscription or presence state that the other nodes must keep, if one is short of memory.
     package static let peerIsShortOfMemory = Refusal.unavailable(
-        "another node is short of memory (limits.memory-bytes): subscribe again later")
+        "another node is short of memory (limits.memory-bytes): try again later")
 
     /// The answer to a user who keeps adding stored data while a node is short of memory.
     package static let allowanceUsedUp = Refusal.unavailable(

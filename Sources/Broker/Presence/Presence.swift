@@ -333,6 +333,9 @@ package struct Presence {
         return occupancy.refusal(of: options, in: name, from: address)
     }
 
+    /// The size of a member's state in bytes; nil if the connection is not a member of the topic.
+    func stateSize(of connection: ConnectionID, in name: TopicName) -> Int? { members[connection]?[name]?.state.count }
+
     /// See ``Occupancy/ownTopicCount``.
     var countedTopicCount: Int { occupancy.ownTopicCount }
 

@@ -167,7 +167,21 @@ final class PresenceHandler {
         _ turn: inout Turn
     ) {
         if context.hasPresenceBacklog() { return turn.refuse(.loopIsBehind, participant.connection, reference) }
+        if let sessionIndex = context.sessions.index(of: participant.connection),
+            !context.admitAnnouncements(growth(to: state, in: name, of: participant), of: sessionIndex)
+        {
+            return turn.refuse(.peerIsShortOfMemory, participant.connection, reference)
+        }
         presence.setState(name, state, reference, participant, &turn)
+    }
+
+    /// States are measured in steps of this many bytes, so that small changes do not use up a user's allowance.
+    private static let stateStepBytes = 256
+
+    /// How many announcements a member's new state counts for: 1 if it is larger than the old one, otherwise 0.
+    private func growth(to state: [UInt8], in name: TopicName, of participant: Participant) -> Int {
+        guard let size = presence.stateSize(of: participant.connection, in: name) else { return 0 }
+        return state.count / Self.stateStepBytes > size / Self.stateStepBytes ? 1 : 0
     }
 
     /// Call this when a connection logs in as another user. Such a login is a presence change, and presence changes
