@@ -11,6 +11,9 @@ struct MemoryReports {
 
     private var expiries: [NodeID: MonotonicTime] = [:]
 
+    /// When the next report expires.
+    var nextDeadline: MonotonicTime { expiries.values.min() ?? .distantFuture }
+
     mutating func received(from peer: NodeID, in turn: inout ReplicationTurn) {
         if expiries.updateValue(turn.now + Self.lifetime, forKey: peer) == nil { announce(in: &turn) }
     }

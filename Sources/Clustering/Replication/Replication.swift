@@ -473,7 +473,8 @@ package struct Replication {
     /// Returns the time at which the caller must next call ``advance(in:)``. Calling other methods does not replace
     /// that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        hasLanes ? min(nextPeriodicTasks, nextShortTask) : min(nextPresenceRemoval, nextCheckStep)
+        if hasLanes { return min(nextPeriodicTasks, nextShortTask) }
+        return min(nextPresenceRemoval, nextCheckStep, memoryReports.nextDeadline)
     }
 
     private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.tickInterval }

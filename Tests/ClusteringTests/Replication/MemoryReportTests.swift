@@ -31,6 +31,20 @@ struct MemoryReportTests {
         #expect(bench.right.shortages.isEmpty)
     }
 
+    @Test("stops limiting its last peer after it is removed from the cluster")
+    mutating func removed() throws {
+        var bench = LaneBench()
+        bench.right.ledger.isShortOfMemory = true
+        run(&bench, seconds: 1)
+        let peer = bench.right.id
+        bench.left.act(at: now) { $0.depart([peer], in: &$1) }
+        let deadline = bench.left.replication.nextDeadline(after: now)
+        try #require(deadline <= now + .seconds(5))
+        bench.left.advance(to: deadline)
+        #expect(bench.left.shortages == [[peer], []])
+        #expect(bench.left.replication.nextDeadline(after: deadline) == .distantFuture)
+    }
+
     @Test("causes one long shortage if it hovers around its limit")
     mutating func hovers() {
         var bench = LaneBench()
