@@ -178,7 +178,7 @@ final class PresenceHandler {
     /// States are measured in steps of this many bytes, so that small changes do not use up a user's allowance.
     private static let stateStepBytes = 256
 
-    /// How many announcements a member's new state counts for: 1 if it is larger than the old one, otherwise 0.
+    /// How many announcements a member's new state counts for: 1 if it reaches a higher step, otherwise 0.
     private func growth(to state: [UInt8], in name: TopicName, of participant: Participant) -> Int {
         guard let size = presence.stateSize(of: participant.connection, in: name) else { return 0 }
         return state.count / Self.stateStepBytes > size / Self.stateStepBytes ? 1 : 0
