@@ -36,7 +36,7 @@ package struct Sequencer: Sendable {
     /// creator.
     private var sharedTopics: Set<TopicName> = []
     private var deferredDeletions: DeferredDeletions
-    private var allowances: GrowthAllowances
+    private var shortage: MemoryShortage
     /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
     /// those topics. Records from peers are still accepted.
     package var indexShortage = IndexShortage.nobody
@@ -57,7 +57,7 @@ package struct Sequencer: Sendable {
         deferredDeletions = DeferredDeletions(settings: settings)
         deletedNames = settings.deletedNameBytes.map { DeletedNameQuota(limit: $0) }
         heldNames = start.heldNames
-        allowances = GrowthAllowances(bytes: settings.allowanceBytes)
+        shortage = MemoryShortage(allowanceBytes: settings.allowanceBytes)
         for key in start.heads.keys { earlyGenerations.track(key, in: start.registry) }
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
@@ -76,43 +76,38 @@ package struct Sequencer: Sendable {
     package var rowCount: Int { rows.count }
 
     /// Decides which writes the node refuses to save memory.
-    package var memoryPressure = MemoryPressure.normal {
-        didSet {
-            rows.isShortOfMemory = memoryPressure != .normal
-            recent.setShortOfMemory(memoryPressure != .normal)
-            if !isAnyNodeShortOfMemory { allowances.reset() }
+    package var memoryPressure: MemoryPressure {
+        get { shortage.pressure }
+        set {
+            shortage.update(pressure: newValue, isOnPeer: shortage.isOnPeer)
+            rows.isShortOfMemory = newValue != .normal
+            recent.setShortOfMemory(newValue != .normal)
         }
     }
 
     /// Whether another node has reported that it is short of memory. See ``GrowthAllowances``.
-    package var isPeerShortOfMemory = false {
-        didSet { if !isAnyNodeShortOfMemory { allowances.reset() } }
+    package var isPeerShortOfMemory: Bool {
+        get { shortage.isOnPeer }
+        set { shortage.update(pressure: shortage.pressure, isOnPeer: newValue) }
     }
 
     /// Whether this node or a peer is short of memory.
-    package var isAnyNodeShortOfMemory: Bool { isPeerShortOfMemory || memoryPressure != .normal }
+    package var isAnyNodeShortOfMemory: Bool { shortage.isOnAnyNode }
 
     /// Whether a user may store more data, as far as the shortage of a node is concerned. See ``GrowthAllowances``.
     ///
     /// - Parameter isEssential: whether existing data cannot work without this growth.
     package func allowsGrowth(by user: String, isEssential: Bool = false) -> Bool {
-        !isAnyNodeShortOfMemory || allowances.allows(user, nodes: registry.members.count, isEssential: isEssential)
+        shortage.allowsGrowth(by: user, nodes: nodeCount, isEssential: isEssential)
     }
 
     /// Counts the bytes that a user has stored outside of topics and rows, if a node is short of memory. A negative
     /// number gives back what earlier calls in this shortage have counted.
-    package mutating func chargeGrowth(_ bytes: Int, to user: String) { charge(bytes, to: user, isRefundable: true) }
-
-    private mutating func charge(_ bytes: Int, to user: String, isRefundable: Bool = false) {
-        guard isAnyNodeShortOfMemory else { return }
-        allowances.charge(bytes, to: user, isRefundable: isRefundable, nodes: registry.members.count)
+    package mutating func chargeGrowth(_ bytes: Int, to user: String) {
+        shortage.charge(bytes, to: user, nodes: nodeCount, isRefundable: true)
     }
 
-    /// Why a publisher may not add rows for lack of memory; nil if it may.
-    private func shortageRefusal(of draft: Draft) -> SequencerRefusal? {
-        if memoryPressure != .normal { return .shortOfMemory }
-        return isPeerShortOfMemory && draft.isOfClient && !allowsGrowth(by: draft.user) ? .allowanceUsedUp : nil
-    }
+    private var nodeCount: Int { registry.members.count }
 
     /// The number of message ids that are remembered to recognize duplicates.
     package var recentCount: Int { recent.count }
@@ -189,8 +184,8 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            switch rows.version(of: draft, in: topicGeneration, repeating: known, shortage: shortageRefusal(of: draft))
-            {
+            let noRoom = shortage.refusalOfNewRows(in: draft, nodes: nodeCount)
+            switch rows.version(of: draft, in: topicGeneration, repeating: known, shortage: noRoom) {
             case .failure(let refusal): return refuse(draft, to: topic, because: refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
@@ -219,9 +214,9 @@ package struct Sequencer: Sendable {
             isSilent: known != nil, isEarlierCopy: known.map { copyTime < $0.time } ?? false,
             isSyncDeferred: !draft.isAwaited, into: &batch)
         if isPeerShortOfMemory, rows.count > rowsBefore, draft.isOfClient {
-            charge((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.user)
+            shortage.charge((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.user, nodes: nodeCount)
         }
-        if addsPartition { charge(GrowthAllowances.partitionBytes, to: draft.user) }
+        if addsPartition { shortage.charge(GrowthAllowances.partitionBytes, to: draft.user, nodes: nodeCount) }
         if let key, let known {
             recent.setDuplicate(of: key, sequence: sequence)
             return .success(known.asRepeat(sequence: sequence))
@@ -324,7 +319,7 @@ package struct Sequencer: Sendable {
                 return .failure(.tooManyDeletions)
             }
             guard allowsGrowth(by: owner) else { return .failure(.allowanceUsedUp) }
-            charge(GrowthAllowances.topicBytes, to: owner)
+            shortage.charge(GrowthAllowances.topicBytes, to: owner, nodes: nodeCount)
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }
         if let source, registry.ended(source.name) > 0 {
