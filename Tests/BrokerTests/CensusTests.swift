@@ -51,6 +51,25 @@ struct CensusTests {
         #expect(node.clients == 1 && node.users == 1)
     }
 
+    @Test("counts the clients without visiting them")
+    func clients() {
+        // A single count can include work of the allocator, so take the least of three.
+        func cost() -> Int? {
+            (0..<3).compactMap { _ in bench.instructions { bench.send(.census, from: client) } }.min()
+        }
+        let few = cost()
+        let others = (1...200).map { bench.open($0) }
+        _ = bench.branch(201, of: client)
+        for other in others.prefix(50) { bench.close(other) }
+        var count: UInt64?
+        bench.onReply = { _, _, reply in
+            if case .census(let nodes) = reply { count = nodes.first?.clients }
+        }
+        let many = cost()
+        #expect(count == 151 && bench.shard.sessionCount == 152)
+        if let few, let many { #expect(many - few < 2_000) }
+    }
+
     @Test("answers at once if few of the topics have subscribers")
     func fewSubscribed() {
         for number in 0..<1_100 { bench.create("unused/\(number)") }

@@ -21,13 +21,12 @@ package struct Sessions {
 
     package init(settings: ShardSettings = ShardSettings()) { pacing = Pacing(settings: settings) }
 
-    package var count: Int { storage.count { $0?.isClosed == false } }
+    /// The number of open sessions.
+    package private(set) var count = 0
 
     /// The number of client connections. Additional sessions on a connection (branches) and HTTP requests are not
     /// counted.
-    var clientCount: Int {
-        storage.count { $0?.isClosed == false && $0?.root == nil && $0?.dialect != Session.requestDialect }
-    }
+    private(set) var clientCount = 0
 
     /// All open sessions, in order.
     package var indexes: [SessionIndex] {
@@ -78,6 +77,7 @@ package struct Sessions {
             storage[sessionIndex]?.connection == nil,
             "a connection's index is used again only after its predecessor was closed")
         storage[sessionIndex] = consume session
+        changeCounts(by: 1, for: index)
         noteUser(of: index)
         return index
     }
@@ -86,7 +86,13 @@ package struct Sessions {
         let connection = self[session].connection
         pacing.closed(connection, &turn)
         forgetUser(of: session)
+        changeCounts(by: -1, for: session)
         storage[Int(session.rawValue)] = nil
+    }
+
+    private mutating func changeCounts(by change: Int, for session: SessionIndex) {
+        count += change
+        if self[session].root == nil, self[session].dialect != Session.requestDialect { clientCount += change }
     }
 
     /// Removes a session like ``remove(_:_:)``, but leaves a closed placeholder at `index` to hold the session's feeds.

@@ -30,6 +30,8 @@ struct SessionTable {
     private var freeIndexes: [UInt32] = []
     private let namePrefix = SessionName.text(ofPrefix: .random(in: SessionName.prefixes))
     private var nameCount: UInt64 = 0
+    /// The number of connected clients.
+    private(set) var clientCount = 0
 
     /// Returns the id for a new session. Call ``setOwner(_:of:)`` next.
     mutating func reserveID() -> ConnectionID {
@@ -42,10 +44,17 @@ struct SessionTable {
         return ConnectionID(index: index, generation: generations[Int(index)])
     }
 
-    mutating func setOwner(_ owner: SessionOwner, of connection: ConnectionID) { owners[Int(connection.index)] = owner }
+    /// Registers the owner of a new session.
+    mutating func setOwner(_ owner: SessionOwner, of connection: ConnectionID) {
+        if case .client = owner { clientCount += 1 }
+        owners[Int(connection.index)] = owner
+    }
 
     /// Removes an open session. Its index stays reserved until you call ``freeIndex(of:)``.
-    mutating func remove(_ connection: ConnectionID) { owners[Int(connection.index)] = nil }
+    mutating func remove(_ connection: ConnectionID) {
+        if case .client = owners[Int(connection.index)] { clientCount -= 1 }
+        owners[Int(connection.index)] = nil
+    }
 
     /// Lets a new session reuse the index of a removed one.
     mutating func freeIndex(of connection: ConnectionID) { freeIndexes.append(connection.index) }
@@ -76,12 +85,6 @@ struct SessionTable {
         owners.lazy.compactMap { owner -> ClientConnection? in
             guard case .client(let client) = owner else { return nil }
             return client
-        }
-    }
-
-    var clientCount: Int {
-        owners.reduce(0) { count, owner in
-            if case .client = owner { count + 1 } else { count }
         }
     }
 
