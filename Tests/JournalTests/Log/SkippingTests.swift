@@ -97,7 +97,7 @@ struct SkippingTests {
             return summary(try perform(read, in: &unlimited).page)
         }
         for turn in 1...100 {
-            var (log, pauses) = (try open(), 0)
+            var (log, pauses) = (try open(skipLimit: 5), 0)
             try log.store(records)
             let (page, _) = try perform(read, in: &log) { log in
                 pauses += 1
@@ -111,7 +111,7 @@ struct SkippingTests {
         }
     }
 
-    /// Messages of which every 100th is live, so that a read cannot skip a whole block of the index.
+    /// Messages of which every 100th is live.
     private mutating func mostlyExpired(_ times: Range<UInt64>) -> [Sequenced] {
         times.map { author.message(time: $0, expiry: $0.isMultiple(of: 100) ? nil : 10_000) }
     }
@@ -139,6 +139,16 @@ struct SkippingTests {
         try expectUnpausedPage(of: request(mode, limit: 10), records: records, later: mostlyExpired(1_600..<1_850))
     }
 
+    @Test("does not miss a row that is updated during a pause", arguments: historyModes, ["first", "last"])
+    mutating func updateDuringPause(mode: TopicRead.Mode, key: String) throws {
+        var records = [author.creation(kind: .table), author.row("first", 1, time: 999, payload: "1")]
+        records += (1...600).map { (revision: UInt64) in
+            author.row("last", revision, time: 999 + revision, payload: "1")
+        }
+        let update = author.row(key, 601, time: 5_000, payload: "2")
+        try expectUnpausedPage(of: request(mode, limit: 10), records: records, later: [update])
+    }
+
     @Test("ignores the messages that arrive during a pause", arguments: pausingModes, [false, true])
     mutating func appendDuringPause(mode: TopicRead.Mode, findsMessages: Bool) throws {
         var records = [author.creation()]
@@ -151,10 +161,10 @@ struct SkippingTests {
         }
         let read = request(mode, limit: 10)
         try expectUnpausedPage(of: read, records: records, later: [author.message(time: 5_000)])
-        var (log, writer) = (try open(), author)
+        var (log, writer) = (try open(skipLimit: 5), author)
         try log.store(records)
         let (page, skips) = try perform(read, in: &log) { try $0.store([writer.message(time: 5_000)]) }
-        #expect(skips.allSatisfy { $0 <= Self.skipLimit })
+        #expect(skips.count > 1 && skips.allSatisfy { $0 <= 5 })
         #expect(page.reached == records.last?.sequence)
     }
 
@@ -230,7 +240,36 @@ struct SkippingTests {
         #expect(pages.map(\.sequences) == [[], [], [author.sequence]])
     }
 
-    @Test("skips whole blocks for history, and still fills the page", arguments: [nil, ReadStart.beginning])
+    private static let historyModes: [TopicRead.Mode] = [
+        .history(since: nil, until: nil), .history(since: .beginning, until: nil),
+        .history(since: .last(2), until: nil),
+    ]
+
+    @Test("skips old versions of rows without unpacking them", arguments: historyModes)
+    mutating func oldRowsInHistory(mode: TopicRead.Mode) throws {
+        var log = try open()
+        try log.store([author.creation(kind: .table), author.row("old", 1, time: 999, payload: "1")])
+        let versions = (1...8_000).map { (revision: UInt64) in
+            author.row("a", revision, revision.isMultiple(of: 2) ? .first : .second, time: 999 + revision, payload: "1")
+        }
+        try log.store(versions)
+        let (page, skips) = try perform(request(mode, limit: 10), in: &log)
+        #expect(page.times == [999, 8_999])
+        #expect(skips.reduce(0, +) < 1_200)
+    }
+
+    @Test("starts the last N messages at the same time in all partitions")
+    mutating func lastMessagesCursor() throws {
+        var log = try open()
+        try log.store([author.creation()] + expired(1_000..<3_000))
+        try log.store([1_100, 2_000].map { (time: UInt64) in author.message(.third, time: time) })
+        let page = try perform(request(.resolve(.last(1), through: 0), limit: 1), in: &log).page
+        #expect(page.cursor[Origin.second.partition] == 500)
+        #expect(page.cursor[Origin.third.partition] == 1)
+    }
+
+    @Test(
+        "skips runs of expired messages for history, and still fills the page", arguments: [nil, ReadStart.beginning])
     mutating func history(since: ReadStart?) throws {
         var log = try open()
         let oldest = [author.creation(), author.message(time: 999)]

@@ -43,7 +43,7 @@ package struct MessageIndex: Sendable {
     var streamBytes: UInt64 { bytes - min(bytes, extras.value.rowBytes) }
     /// The number of messages that have a time to live and are not marked as expired yet.
     package var expiring: Int { extras.value.expiring }
-    /// Grows when an entry is restored, or when it expires or changes its state as a copy or as a damaged message.
+    /// Grows when an entry is restored, expires or is superseded, or changes its state as a copy or a damaged message.
     var editCount: Int { extras.value.editCount }
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordBuffer? { extras.value.ring }
@@ -281,6 +281,7 @@ package struct MessageIndex: Sendable {
         guard let index = partitions[row.partition].index(of: row.sequence) else { return }
         partitions[row.partition][index].flags.formUnion(.superseded)
         extras.value.supersededBytes += Int(partitions[row.partition][index].size)
+        extras.value.editCount += 1
     }
 
     private mutating func addRows(_ count: Int, bytes: UInt64) {

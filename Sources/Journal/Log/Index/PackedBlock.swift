@@ -102,6 +102,26 @@ package struct PackedBlock: Sendable {
         return columns
     }
 
+    /// Counts the rows until `matches` returns false. It gets a row's values in two columns, which is much faster than
+    /// unpacking the row.
+    func countLeading(
+        _ rows: some Sequence<Int>, columns: (Int, Int), where matches: (UInt64, UInt64) -> Bool
+    ) -> Int {
+        let (first, second) = (start(ofColumn: columns.0), start(ofColumn: columns.1))
+        var count = 0
+        for row in rows {
+            let bit = row * Int(rowWidth)
+            guard matches(number(in: columns.0, at: bit + first), number(in: columns.1, at: bit + second)) else {
+                break
+            }
+            count += 1
+        }
+        return count
+    }
+
+    /// The bit at which a column starts in each row.
+    private func start(ofColumn column: Int) -> Int { (0..<column).reduce(0) { $0 + Int(widths[$1]) } }
+
     /// Replaces a row. Returns false, and changes nothing, if one of the new values does not fit into its column (see
     /// ``bounds(ofColumn:)``).
     mutating func replace(_ row: Int, with columns: Packable.Columns) -> Bool {
@@ -157,7 +177,7 @@ extension PackedBlock {
         for (column, range) in valid {
             // If the column's bounds are within the valid range, there is no need to check each row.
             if range.contains(lowest[column]), range.contains(bounds(ofColumn: column).upperBound) { continue }
-            let start = (0..<column).reduce(0) { $0 + Int(widths[$1]) }
+            let start = start(ofColumn: column)
             for row in 0..<rows where !range.contains(number(in: column, at: row * Int(rowWidth) + start)) {
                 throw .invalid("number in a block")
             }

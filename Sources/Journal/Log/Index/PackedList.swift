@@ -81,24 +81,29 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return ranges.joined()
     }
 
-    /// The longest prefix of `range` that lies in blocks which `matches` accepts. Unpacks no element.
-    func prefix(of range: Range<Int>, inBlocksWhere matches: (PackedBlock) -> Bool) -> Range<Int> {
+    /// The longest prefix of `range` whose elements are compressed and match. Unpacks only two columns, and passes their
+    /// values to `matches`.
+    func prefix(of range: Range<Int>, columns: (Int, Int), where matches: (UInt64, UInt64) -> Bool) -> Range<Int> {
         var end = range.lowerBound
         while end < Swift.min(range.upperBound, packed.count) {
-            let (numbers, rows) = blocks[locate(end).block]
-            guard matches(rows) else { break }
-            end = Swift.min(range.upperBound, numbers.upperBound - packed.lowerBound)
+            let (block, row) = locate(end)
+            let rows = (row..<blocks[block].numbers.count).prefix(range.upperBound - end)
+            let count = blocks[block].rows.countLeading(rows, columns: columns, where: matches)
+            end += count
+            if count < rows.count { break }
         }
         return range.lowerBound..<end
     }
 
-    /// The longest suffix of `range` that lies in blocks which `matches` accepts. Unpacks no element.
-    func suffix(of range: Range<Int>, inBlocksWhere matches: (PackedBlock) -> Bool) -> Range<Int> {
+    /// Like ``prefix(of:columns:where:)``, but at the end of `range`.
+    func suffix(of range: Range<Int>, columns: (Int, Int), where matches: (UInt64, UInt64) -> Bool) -> Range<Int> {
         var start = range.upperBound
         while start > range.lowerBound, start <= packed.count {
-            let (numbers, rows) = blocks[locate(start - 1).block]
-            guard matches(rows) else { break }
-            start = Swift.max(range.lowerBound, numbers.lowerBound - packed.lowerBound)
+            let (block, row) = locate(start - 1)
+            let rows = (0..<row + 1).suffix(start - range.lowerBound)
+            let count = blocks[block].rows.countLeading(rows.reversed(), columns: columns, where: matches)
+            start -= count
+            if count < rows.count { break }
         }
         return start..<range.upperBound
     }

@@ -239,23 +239,28 @@ struct PartitionIndex: Sendable {
             })
     }
 
-    /// The entries at the start of `range` that a reader can skip without unpacking them. All of them have expired, and
-    /// none is damaged. The check uses whole blocks, so more expired entries can follow.
-    func expiredPrefix(of range: Range<Int>, at now: WallTime) -> Range<Int> {
-        storage.prefix(of: range) { Self.isExpiredAndUndamaged($0, at: now) }
-    }
+    /// How many entries ``skipUnshown(in:backward:at:budget:)`` passes for one unit of its budget. Unpacking a single
+    /// entry takes about as long.
+    private static let skipsPerUnit = 32
 
-    /// Like ``expiredPrefix(of:at:)``, but at the end of `range`.
-    func expiredSuffix(of range: Range<Int>, at now: WallTime) -> Range<Int> {
-        storage.suffix(of: range) { Self.isExpiredAndUndamaged($0, at: now) }
-    }
-
-    private static func isExpiredAndUndamaged(_ block: PackedBlock, at now: WallTime) -> Bool {
-        let (flags, damaged) = (block.bounds(ofColumn: Entry.Column.flags), UInt64(Entry.Flags.damaged.rawValue))
-        // If both bounds agree in this bit and all higher bits, so does every value between them.
-        let isUndamaged = flags.lowerBound & damaged == 0 && flags.lowerBound ^ flags.upperBound < damaged
-        return isUndamaged
-            && block.bounds(ofColumn: Entry.Column.expiry).upperBound <= Entry.column(ofExpiry: now.milliseconds)
+    /// Skips entries that history does not show, without unpacking them. Stops at a damaged entry, which the reader must
+    /// report. Can also stop early, at an entry that is not compressed yet.
+    ///
+    /// - Parameter backward: whether to begin at the end of `range`, instead of at its start.
+    /// - Returns: the skipped entries.
+    func skipUnshown(in range: Range<Int>, backward: Bool, at now: WallTime, budget: inout SkipBudget) -> Range<Int> {
+        let (time, columns) = (Entry.column(ofExpiry: now.milliseconds), (Entry.Column.expiry, Entry.Column.flags))
+        func isSkipped(expiry: UInt64, flags: UInt64) -> Bool {
+            let flags = Entry.Flags(rawValue: UInt8(truncatingIfNeeded: flags))
+            return !flags.contains(.damaged) && (expiry <= time || flags.contains(.hiddenFromHistory))
+        }
+        let reach = min(budget.remaining, count) * Self.skipsPerUnit
+        let run =
+            backward
+            ? storage.suffix(of: range.suffix(reach), columns: columns, where: isSkipped)
+            : storage.prefix(of: range.prefix(reach), columns: columns, where: isSkipped)
+        budget.spend((run.count + Self.skipsPerUnit - 1) / Self.skipsPerUnit)
+        return run
     }
 
     /// Binary search: the index of the first entry for which `isAfter` returns true, or `count` if there is none.

@@ -85,8 +85,8 @@ struct HistoryReader {
                 }
             } else {
                 guard !budget.isExhausted else { return nil }
+                if skipUnshown(in: number, budget: &budget) { continue }
                 budget.spend()
-                if entry.isExpired(at: now), skipExpiredBlocks(in: number, budget: &budget) { continue }
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
             next[number] += start == nil ? -1 : 1
@@ -105,20 +105,12 @@ struct HistoryReader {
         return page
     }
 
-    /// Moves past the blocks of a partition's index in which all entries have expired. Returns whether it has moved.
-    /// A block costs as much of the budget as a single entry.
-    private mutating func skipExpiredBlocks(in number: Int, budget: inout SkipBudget) -> Bool {
-        let partition = topic.partitions[number]
-        let blockSize = PackedList<Entry>.blockSize
-        let reach = min(budget.remaining, partition.count) * blockSize
-        let run =
-            start == nil
-            ? partition.expiredSuffix(of: (0..<next[number]).suffix(reach), at: now)
-            : partition.expiredPrefix(of: (next[number]..<end[number]).prefix(reach), at: now)
-        guard !run.isEmpty else { return false }
+    /// Moves past a run of entries that the page does not show. Returns whether it has moved.
+    private mutating func skipUnshown(in number: Int, budget: inout SkipBudget) -> Bool {
+        let range = start == nil ? 0..<next[number] : next[number]..<end[number]
+        let run = topic.partitions[number].skipUnshown(in: range, backward: start == nil, at: now, budget: &budget)
         next[number] = start == nil ? run.lowerBound : run.upperBound
-        budget.spend(run.count / blockSize)
-        return true
+        return !run.isEmpty
     }
 
     /// Moves back in each partition where a skip has passed `stamp`, at which the page ends. Otherwise the page's

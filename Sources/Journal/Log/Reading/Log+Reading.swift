@@ -49,7 +49,7 @@ extension Log {
         var progress = resumed ?? ReadProgress(now: now, reached: appendedThrough, limits: PageLimits(read))
         var step = ReadStep(
             reader: RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads, items: progress.items),
-            budget: SkipBudget(limit: restarts ? .max : skipLimit(of: read, in: topic)))
+            budget: SkipBudget(limit: restarts ? .max : settings.skipLimit))
         let page = try advance(read, in: topic, progress: &progress, step: &step)
         if page == nil, resumed == nil {
             progress.end = topic.cursor(before: topic.partitions.map(\.count))
@@ -87,16 +87,6 @@ extension Log {
     private func dropLimit(after pause: PageTicket.Pause?) -> Int {
         let appended = appendedThrough.subtractingWithSaturation(pause?.appendedThrough ?? appendedThrough)
         return Int(clamping: appended.addingWithSaturation(UInt64(clamping: settings.skipLimit)))
-    }
-
-    /// How many entries one step may skip. There is no limit in a topic that has rows, whether or not it is a table,
-    /// because the read could miss a row that is updated during a pause.
-    ///
-    /// A read in the mode `following` always has the limit. It ends its page there instead of pausing, and a later page
-    /// has the updated row.
-    private func skipLimit(of read: TopicRead, in topic: MessageIndex) -> Int {
-        if case .following = read.mode { return settings.skipLimit }
-        return topic.rows.isEmpty ? settings.skipLimit : .max
     }
 
     /// Performs one step of a read. Returns the page without its messages, or nil if the read must pause.

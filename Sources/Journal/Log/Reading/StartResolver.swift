@@ -43,6 +43,7 @@ struct StartResolver {
     ///
     /// The search keeps one index per partition, and starts at the end of each partition. Each round does the
     /// following:
+    /// - In each partition, it skips the next entries that history does not show.
     /// - It computes `step`: the number of messages still needed, divided by the number of partitions. A larger step
     ///   could take too many messages.
     /// - In each partition, it looks at the entry that is `step` places before the index.
@@ -52,6 +53,10 @@ struct StartResolver {
         var left = limit - (search?.count ?? 0)
         guard search != nil || limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
         while left > 0, !next.isEmpty {
+            for (number, partition) in topic.partitions.enumerated() {
+                let run = partition.skipUnshown(in: 0..<next[number], backward: true, at: now, budget: &budget)
+                next[number] = run.lowerBound
+            }
             guard !budget.isExhausted else {
                 search = BackwardSearch(cursor: topic.cursor(before: next), count: limit - left)
                 return nil
@@ -68,8 +73,17 @@ struct StartResolver {
             left -= topic.partitions[found.number].countShown(in: found.index..<next[found.number], at: now)
             budget.spend(next[found.number] - found.index)
             next[found.number] = found.index
+            if left == 0 { undoSkips(in: &next, before: found.stamp) }
         }
         return next
+    }
+
+    /// Moves forward in each partition where a skip has passed `first`, the stamp of the oldest message found.
+    private func undoSkips(in next: inout [Int], before first: Stamp) {
+        for (number, partition) in topic.partitions.enumerated() where partition.partition.origin != first.origin {
+            let origin = partition.partition.origin
+            next[number] = max(next[number], partition.firstIndex { Stamp(time: $0.time, origin: origin) > first })
+        }
     }
 
     private func stamp(_ number: Int, _ index: Int) -> Stamp {
