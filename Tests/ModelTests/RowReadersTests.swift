@@ -78,6 +78,26 @@ struct RowReadersTests {
         }
     }
 
+    @Test("share their memory with the equal lists of a row's previous version")
+    func sharing() {
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        func head(_ readers: String, former: String?) -> RowHead {
+            let rank = RowRank(revision: 1, stamp: Stamp(time: .zero, origin: origin))
+            return RowHead(
+                rank: rank, isDeleted: false, readers: RowReaders(users: [readers], groups: []),
+                former: former.map { .some(RowReaders(users: [$0], groups: [])) } ?? .nobody)
+        }
+        func addresses(of head: RowHead) -> [UnsafePointer<String>?] {
+            var lists = [head.readers]
+            if case .some(let former) = head.former { lists.append(former) }
+            return lists.map { $0?.users.withUnsafeBufferPointer(\.baseAddress) }
+        }
+        let (first, known) = (head("a", former: nil), head("a", former: "b"))
+        #expect(addresses(of: head("a", former: "b").sharingLists(with: known)) == addresses(of: known))
+        #expect(Set(addresses(of: head("a", former: "a").sharingLists(with: first))) == Set(addresses(of: first)))
+        #expect(head("c", former: "a").sharingLists(with: known) == head("c", former: "a"))
+    }
+
     @Test("include exactly the listed users", arguments: 0..<10)
     func search(count: Int) {
         let readers = RowReaders(users: (0..<count).reversed().map { "u\(2 * $0 + 1)" }, groups: [])

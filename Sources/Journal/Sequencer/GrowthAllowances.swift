@@ -1,6 +1,6 @@
 import Model
 
-/// Limits the topics, rows and consumers that users add while a node of the cluster is short of memory.
+/// Limits the topics, rows, readers and consumers that users add while a node of the cluster is short of memory.
 ///
 /// The usual limits cannot protect such a node: they assume that it has as much free memory as its peers. Refusing
 /// everything would protect it, but would let one node's shortage stop all users. So each user gets an allowance.

@@ -31,9 +31,14 @@ struct MemoryShortage: Sendable {
         allowances.charge(bytes, to: user, isRefundable: isRefundable, nodes: nodes)
     }
 
-    /// Why a publisher may not add rows for lack of memory; nil if it may.
-    func refusalOfNewRows(in draft: Draft, nodes: Int) -> SequencerRefusal? {
-        if pressure != .normal { return .shortOfMemory }
-        return isOnPeer && draft.isOfClient && !allowsGrowth(by: draft.user, nodes: nodes) ? .allowanceUsedUp : nil
+    /// What a write may add to a table; nil if no node is short of memory.
+    func limits(onRowOf draft: Draft, nodes: Int) -> RowHeads.Shortage? {
+        guard isOnAnyNode else { return nil }
+        func allows(isEssential: Bool) -> Bool {
+            !draft.isOfClient || allowsGrowth(by: draft.user, nodes: nodes, isEssential: isEssential)
+        }
+        var refusal: SequencerRefusal? = pressure == .normal ? nil : .shortOfMemory
+        if refusal == nil, !allows(isEssential: false) { refusal = .allowanceUsedUp }
+        return RowHeads.Shortage(refusalOfNewRows: refusal, allowsNewReaders: allows(isEssential: true))
     }
 }

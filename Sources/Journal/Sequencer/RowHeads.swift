@@ -36,6 +36,16 @@ struct RowHeads: Sendable {
         /// For a deletion, the row's last value. The caller read this value before it asked for the deletion. Nil if
         /// the row has changed since that read, or if this is not a deletion.
         var formerPayload: [UInt8]?
+        /// The weight (see ``RowSize``) of the row's new list, if the write adds readers during a shortage; otherwise 0.
+        var rewrittenWeight = 0
+    }
+
+    /// What a write may add while a node is short of memory.
+    struct Shortage {
+        /// The refusal for a write that adds rows; nil if only the limit on rows applies.
+        let refusalOfNewRows: SequencerRefusal?
+        /// Whether a write may add readers to an existing row.
+        let allowsNewReaders: Bool
     }
 
     /// Checks the publisher's rights and creates the next version of a row.
@@ -43,17 +53,18 @@ struct RowHeads: Sendable {
     /// - Parameters:
     ///   - original: the receipt of the first attempt, if this publish is a retry of one that another server process
     ///     accepted; otherwise nil. Such a retry does not overwrite the version from the first attempt.
-    ///   - shortage: the refusal for a write that needs more memory; nil if only the limit on rows applies.
+    ///   - shortage: nil if no node is short of memory.
     mutating func version(
-        of draft: Draft, in table: TopicGeneration, repeating original: Receipt?, shortage: SequencerRefusal?
+        of draft: Draft, in table: TopicGeneration, repeating original: Receipt?, shortage: Shortage?
     ) -> Result<Change, SequencerRefusal> {
         guard let key = draft.key.map(ComposedKey.init), let wish = draft.row else { return .failure(.notAStream) }
         let known = tables[table]?[key]
         let isEnd = draft.endsRow
         let event = RowEvent(after: known, isEnd: isEnd)
-        let noRoom = shortage ?? .rowLimit(limit)
+        let noRoom = shortage?.refusalOfNewRows ?? .rowLimit(limit)
+        let mayGrow = shortage?.refusalOfNewRows == nil
         func fits(_ version: RowVersion) -> Bool {
-            isEnd || hasRoom(for: version, key: key, after: known, in: table, draft, mayGrow: shortage == nil)
+            isEnd || hasRoom(for: version, key: key, after: known, in: table, draft, mayGrow: mayGrow)
         }
         if let original {
             // A known message id does not imply a known row: the broker's own ids match whatever the key is. There are
@@ -81,6 +92,12 @@ struct RowHeads: Sendable {
         case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
         guard fits(version) else { return .failure(noRoom) }
+        var change = Change(version: version, event: event)
+        // Removing readers must always work. It is safe, because a list cannot shrink for ever.
+        if let shortage, let known, version.addsReaders(to: known) {
+            guard shortage.allowsNewReaders else { return .failure(.allowanceUsedUp) }
+            change.rewrittenWeight = RowSize.weight(key: key.text, readers: version.readers, former: .nobody)
+        }
         if !isEnd, let known {
             switch wish.readers {
             case .changed: displaced[table]?[key]?.confirm(by: RowHead.writerHash(of: draft.publisher))
@@ -94,8 +111,8 @@ struct RowHeads: Sendable {
             case .kept: if refusedReaders.contains(draft, key: key) { return .failure(.readersWereRefused) }
             }
         }
-        let isAsRead = isEnd && wish.former?.rank == known?.rank
-        return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
+        if isEnd, wish.former?.rank == known?.rank { change.formerPayload = wish.former?.payload }
+        return .success(change)
     }
 
     /// Notes that a write was refused. If it would have restricted its row, the publisher must send readers again.
@@ -195,7 +212,7 @@ struct RowHeads: Sendable {
         if newShrinkage != oldShrinkage { shrinkage[table, default: [:]][key] = newShrinkage > 0 ? newShrinkage : nil }
         changeCount(by: largest - oldWeight - oldShrinkage, in: table, for: publisher)
         guard isNewest else { return (false, .nobody) }
-        tables[table, default: [:]][key] = head
+        tables[table, default: [:]][key] = known.map(head.sharingLists) ?? head
         guard let known else { return (true, .nobody) }
         return (true, known.isDeleted ? .nobody : FormerReaders.nobody.adding(known.readers))
     }

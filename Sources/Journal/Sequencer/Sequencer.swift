@@ -184,8 +184,8 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            let noRoom = shortage.refusalOfNewRows(in: draft, nodes: nodeCount)
-            switch rows.version(of: draft, in: topicGeneration, repeating: known, shortage: noRoom) {
+            let limits = shortage.limits(onRowOf: draft, nodes: nodeCount)
+            switch rows.version(of: draft, in: topicGeneration, repeating: known, shortage: limits) {
             case .failure(let refusal): return refuse(draft, to: topic, because: refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
@@ -213,8 +213,9 @@ package struct Sequencer: Sendable {
             .message(message), slot: Slot(of: topic.name), durability: topic.durability, time: copyTime,
             isSilent: known != nil, isEarlierCopy: known.map { copyTime < $0.time } ?? false,
             isSyncDeferred: !draft.isAwaited, into: &batch)
-        if isPeerShortOfMemory, rows.count > rowsBefore, draft.isOfClient {
-            shortage.charge((rows.count - rowsBefore) * GrowthAllowances.rowBytes, to: draft.user, nodes: nodeCount)
+        if shortage.isOnAnyNode, let change, draft.isOfClient {
+            let weight = max(rows.count - rowsBefore, change.rewrittenWeight)
+            shortage.charge(weight * GrowthAllowances.rowBytes, to: draft.user, nodes: nodeCount)
         }
         if addsPartition { shortage.charge(GrowthAllowances.partitionBytes, to: draft.user, nodes: nodeCount) }
         if let key, let known {

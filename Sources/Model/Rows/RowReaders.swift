@@ -97,6 +97,14 @@ package struct RowReaders: Equatable, Sendable {
         return hash == fields.value.hash || hash == fields.value.mergedHash
     }
 
+    /// Returns `other` if it is an equal list, so that both share their memory. Otherwise returns this list.
+    func sharingMemory(with other: RowReaders?) -> RowReaders {
+        guard let other, fields.value.hash == other.fields.value.hash else { return self }
+        // Losing `mergedHash` would make every later write to the row compare the names again.
+        let merged = fields.value.mergedHash
+        return (merged == 0 || merged == other.fields.value.mergedHash) && self == other ? other : self
+    }
+
     /// Returns this list with the names of `other` added.
     package func union(_ other: RowReaders) -> RowReaders {
         if isKnownToCover(other) { return self }
@@ -171,6 +179,9 @@ package enum FormerReaders: Equatable, Sendable {
             return all.isWithinLimits ? .some(all) : .some(readers)
         }
     }
+
+    /// The list of names; nil for nobody and for everybody.
+    var list: RowReaders? { if case .some(let readers) = self { readers } else { nil } }
 
     package func include(_ principal: Principal) -> Bool {
         switch self {

@@ -17,6 +17,13 @@ package struct RowVersion: Equatable, Sendable {
         self.readers = readers
         self.former = former
     }
+
+    /// Whether this version shows a private row to more readers than `known` does. Reusing the key of a deleted row counts
+    /// if either version is private: the lists are not compared, because an outsider could then test a guess.
+    package func addsReaders(to known: RowHead) -> Bool {
+        if known.isDeleted { return readers != nil || known.readers != nil }
+        return known.readers?.covers(readers) == false
+    }
 }
 
 /// Orders the versions of a row. The version with the highest rank is the current one.
@@ -61,6 +68,23 @@ package struct RowHead: Equatable, Sendable {
         self.init(
             rank: RowRank(revision: row.revision, stamp: Stamp(time: record.time, origin: record.origin)),
             isDeleted: message.isRowEnd, readers: row.readers, former: row.former)
+    }
+
+    /// Whether the row has a list of readers or of former readers.
+    package var hasLists: Bool { readers != nil || former.list != nil }
+
+    /// Returns an equal value that reuses the lists of readers of `known` where it can.
+    ///
+    /// A stored list lives long. If every write stored a new copy, the copies would be scattered among short-lived
+    /// blocks, and keep the pages of those blocks in use.
+    package func sharingLists(with known: RowHead) -> RowHead {
+        guard hasLists else { return self }
+        let earlier = former.list?.sharingMemory(with: known.former.list ?? known.readers)
+        var head = RowHead(
+            rank: rank, isDeleted: isDeleted, readers: readers?.sharingMemory(with: known.readers),
+            former: earlier.map(FormerReaders.some) ?? former)
+        head.writerHash = writerHash
+        return head
     }
 }
 

@@ -39,6 +39,16 @@ struct AllowanceTests {
         return nil
     }
 
+    /// Writes the row `k` as Eve. With nil, the write keeps the row's readers.
+    private mutating func write(readers: [String]?, payload: String = "1") throws -> SequencerRefusal? {
+        let wish: RowDraft.Readers = readers.map { .changed(RowReaders(users: $0, groups: [])) } ?? .kept
+        let draft = Draft(
+            topic: try TopicName("table"), event: "", key: "k", publisher: "eve", source: "s", messageID: nil,
+            timeToLive: nil, payload: Array(payload.utf8), row: RowDraft(readers: wish, rights: .all, writer: nil))
+        if case .failure(let refusal) = sequencer.publish(draft, at: wall, into: &batch) { return refusal }
+        return nil
+    }
+
     /// Tries to create 100 topics, and returns how many were accepted.
     private mutating func createTopics(of owner: String) throws -> Int {
         nextName += 100
@@ -72,6 +82,21 @@ struct AllowanceTests {
             try write(key: "new", by: "eve"), try write(key: "0", by: "eve"), try write(key: "new", by: "ada"),
         ]
         #expect(refusals == [.allowanceUsedUp, nil, nil])
+    }
+
+    @Test("counts writes that add readers, and always lets a user remove them", arguments: [false, true])
+    mutating func readers(isOwnShortage: Bool) throws {
+        sequencer.isPeerShortOfMemory = false
+        for names in [["a", "b"], ["a"], ["a"]] { _ = try write(readers: names) }
+        if isOwnShortage { sequencer.memoryPressure = .high } else { sequencer.isPeerShortOfMemory = true }
+        let repeated = try (0..<100).count { try write(readers: $0.isMultiple(of: 2) ? ["a"] : nil) == nil }
+        let added = try (0..<100).count { _ in try write(readers: ["a"]) == nil && write(readers: ["a", "b"]) == nil }
+        #expect([repeated, added] == [100, 40])
+        let refusals = [
+            try write(readers: nil), try write(readers: []), try write(readers: nil, payload: "null"),
+            try write(readers: []),
+        ]
+        #expect(refusals == [nil, nil, nil, .allowanceUsedUp])
     }
 
     @Test("renews the allowances only after all nodes have had enough memory")

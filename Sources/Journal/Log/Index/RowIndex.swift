@@ -61,6 +61,8 @@ struct RowIndex: Sendable {
             return nil
         }
         if known.head.rank < head.rank {
+            let head = head.sharingLists(with: known.head)
+            if head.hasLists { rows[key] = Row(head: head, location: location) }
             readersBySequence[known.location.sequence] = nil
             readersBySequence[location.sequence] = head.readers
             superseded[known.location.sequence] = (known.location.partition, location.sequence)
