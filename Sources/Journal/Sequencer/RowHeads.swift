@@ -36,7 +36,7 @@ struct RowHeads: Sendable {
         /// For a deletion, the row's last value. The caller read this value before it asked for the deletion. Nil if
         /// the row has changed since that read, or if this is not a deletion.
         var formerPayload: [UInt8]?
-        /// The weight (see ``RowSize``) of the row's new list, if the write adds readers during a shortage; otherwise 0.
+        /// The ``RowSize`` weight of the row's new list, if the write adds readers during a shortage; otherwise 0.
         var rewrittenWeight = 0
     }
 

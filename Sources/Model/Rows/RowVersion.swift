@@ -18,8 +18,8 @@ package struct RowVersion: Equatable, Sendable {
         self.former = former
     }
 
-    /// Whether this version shows a private row to more readers than `known` does. Reusing the key of a deleted row counts
-    /// if either version is private: the lists are not compared, because an outsider could then test a guess.
+    /// Whether this version shows a private row to more readers than `known` does. Reusing the key of a deleted row
+    /// counts if either version is private. The lists are then not compared, because an outsider could test a guess.
     package func addsReaders(to known: RowHead) -> Bool {
         if known.isDeleted { return readers != nil || known.readers != nil }
         return known.readers?.covers(readers) == false

@@ -151,14 +151,7 @@ struct SkippingTests {
 
     @Test("ignores the messages that arrive during a pause", arguments: pausingModes, [false, true])
     mutating func appendDuringPause(mode: TopicRead.Mode, findsMessages: Bool) throws {
-        var records = [author.creation()]
-        if findsMessages {
-            records += mostlyExpired(1_000..<1_600)
-        } else {
-            // History would skip a single run of expired messages in one step.
-            guard case .numbered = mode else { return }
-            records += expired(1_000..<1_600)
-        }
+        let records = [author.creation()] + (findsMessages ? mostlyExpired(1_000..<1_600) : expired(1_000..<1_600))
         let read = request(mode, limit: 10)
         try expectUnpausedPage(of: read, records: records, later: [author.message(time: 5_000)])
         var (log, writer) = (try open(skipLimit: 5), author)
@@ -256,6 +249,17 @@ struct SkippingTests {
         let (page, skips) = try perform(request(mode, limit: 10), in: &log)
         #expect(page.times == [999, 8_999])
         #expect(skips.reduce(0, +) < 1_200)
+    }
+
+    @Test("does not start the last N messages behind an old message that arrives during a pause")
+    mutating func lateMessageDuringSearch() throws {
+        var log = try open(skipLimit: 5)
+        try log.store([author.creation(), author.message(time: 999)] + expired(1_000..<3_000))
+        var late = [author.message(.third, time: 500)]
+        let (page, _) = try perform(request(.resolve(.last(1), through: 0), limit: 1), in: &log) { log in
+            if let message = late.popLast() { try log.store([message]) }
+        }
+        #expect(late.isEmpty && page.cursor[Origin.third.partition] == 0)
     }
 
     @Test("starts the last N messages at the same time in all partitions")

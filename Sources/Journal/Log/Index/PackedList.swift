@@ -81,27 +81,36 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return ranges.joined()
     }
 
-    /// The longest prefix of `range` whose elements are compressed and match. Unpacks only two columns, and passes their
-    /// values to `matches`.
-    func prefix(of range: Range<Int>, columns: (Int, Int), where matches: (UInt64, UInt64) -> Bool) -> Range<Int> {
+    /// The longest prefix of `range` whose elements are compressed and match.
+    ///
+    /// - Parameters:
+    ///   - allMatch: returns true if a block's bounds show that all its elements match.
+    ///   - matches: gets an element's values in `columns`. No other column is unpacked.
+    func prefix(
+        of range: Range<Int>, columns: (Int, Int), allMatch: (PackedBlock) -> Bool, matches: (UInt64, UInt64) -> Bool
+    ) -> Range<Int> {
         var end = range.lowerBound
         while end < Swift.min(range.upperBound, packed.count) {
-            let (block, row) = locate(end)
-            let rows = (row..<blocks[block].numbers.count).prefix(range.upperBound - end)
-            let count = blocks[block].rows.countLeading(rows, columns: columns, where: matches)
+            let (index, row) = locate(end)
+            let (numbers, block) = blocks[index]
+            let rows = (row..<numbers.count).prefix(range.upperBound - end)
+            let count = allMatch(block) ? rows.count : block.countLeading(rows, columns: columns, where: matches)
             end += count
             if count < rows.count { break }
         }
         return range.lowerBound..<end
     }
 
-    /// Like ``prefix(of:columns:where:)``, but at the end of `range`.
-    func suffix(of range: Range<Int>, columns: (Int, Int), where matches: (UInt64, UInt64) -> Bool) -> Range<Int> {
+    /// Like ``prefix(of:columns:allMatch:matches:)``, but at the end of `range`.
+    func suffix(
+        of range: Range<Int>, columns: (Int, Int), allMatch: (PackedBlock) -> Bool, matches: (UInt64, UInt64) -> Bool
+    ) -> Range<Int> {
         var start = range.upperBound
         while start > range.lowerBound, start <= packed.count {
-            let (block, row) = locate(start - 1)
-            let rows = (0..<row + 1).suffix(start - range.lowerBound)
-            let count = blocks[block].rows.countLeading(rows.reversed(), columns: columns, where: matches)
+            let (index, row) = locate(start - 1)
+            let block = blocks[index].rows
+            let rows = (0..<row + 1).suffix(start - range.lowerBound).reversed()
+            let count = allMatch(block) ? rows.count : block.countLeading(rows, columns: columns, where: matches)
             start -= count
             if count < rows.count { break }
         }

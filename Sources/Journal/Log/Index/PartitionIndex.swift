@@ -239,12 +239,11 @@ struct PartitionIndex: Sendable {
             })
     }
 
-    /// How many entries ``skipUnshown(in:backward:at:budget:)`` passes for one unit of its budget. Unpacking a single
-    /// entry takes about as long.
+    /// How many entries ``skipUnshown(in:backward:at:budget:)`` passes for one unit of its budget.
     private static let skipsPerUnit = 32
 
-    /// Skips entries that history does not show, without unpacking them. Stops at a damaged entry, which the reader must
-    /// report. Can also stop early, at an entry that is not compressed yet.
+    /// Skips entries that history does not show, without unpacking them. Stops at a damaged entry, which the reader
+    /// must report. Also stops at an entry that is not compressed yet.
     ///
     /// - Parameter backward: whether to begin at the end of `range`, instead of at its start.
     /// - Returns: the skipped entries.
@@ -254,13 +253,22 @@ struct PartitionIndex: Sendable {
             let flags = Entry.Flags(rawValue: UInt8(truncatingIfNeeded: flags))
             return !flags.contains(.damaged) && (expiry <= time || flags.contains(.hiddenFromHistory))
         }
+        func isExpired(_ block: PackedBlock) -> Bool { Self.isExpiredAndUndamaged(block, at: now) }
         let reach = min(budget.remaining, count) * Self.skipsPerUnit
         let run =
             backward
-            ? storage.suffix(of: range.suffix(reach), columns: columns, where: isSkipped)
-            : storage.prefix(of: range.prefix(reach), columns: columns, where: isSkipped)
+            ? storage.suffix(of: range.suffix(reach), columns: columns, allMatch: isExpired, matches: isSkipped)
+            : storage.prefix(of: range.prefix(reach), columns: columns, allMatch: isExpired, matches: isSkipped)
         budget.spend((run.count + Self.skipsPerUnit - 1) / Self.skipsPerUnit)
         return run
+    }
+
+    private static func isExpiredAndUndamaged(_ block: PackedBlock, at now: WallTime) -> Bool {
+        let (flags, damaged) = (block.bounds(ofColumn: Entry.Column.flags), UInt64(Entry.Flags.damaged.rawValue))
+        // If both bounds agree in this bit and all higher bits, so does every value between them.
+        let isUndamaged = flags.lowerBound & damaged == 0 && flags.lowerBound ^ flags.upperBound < damaged
+        return isUndamaged
+            && block.bounds(ofColumn: Entry.Column.expiry).upperBound <= Entry.column(ofExpiry: now.milliseconds)
     }
 
     /// Binary search: the index of the first entry for which `isAfter` returns true, or `count` if there is none.

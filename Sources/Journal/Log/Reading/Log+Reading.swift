@@ -162,8 +162,9 @@ extension Log {
         _ budget: inout SkipBudget
     ) -> TopicPage? {
         let isTable = registry.topic(read.topic)?.kind == .table
-        return StartResolver(topic: topic, now: progress.now, generation: read.generation, isTable: isTable)
-            .resolve(start: start, search: &progress.search, budget: &budget)
+        let resolver = StartResolver(
+            topic: topic, now: progress.now, generation: read.generation, isTable: isTable, reached: progress.reached)
+        return resolver.resolve(start: start, search: &progress.search, budget: &budget)
     }
 
     /// Whether messages may be missing from the page because they are damaged and still waiting for repair.

@@ -26,6 +26,8 @@ package struct ReadProgress: Sendable {
 /// Tells whether a topic's index has changed in any way other than by new messages.
 struct IndexVersion: Equatable, Sendable {
     private let editCount: Int
+    /// A table's first private row changes how much of a page each row uses.
+    private let isRestricted: Bool
     private var entryCount = 0
     /// The sum of the last dropped offsets of all partitions. It also shows the drop of a message after `sequence`.
     private var dropped: UInt64 = 0
@@ -33,6 +35,7 @@ struct IndexVersion: Equatable, Sendable {
     /// - Parameter sequence: the messages after this local sequence number count as new.
     init(of topic: MessageIndex, through sequence: UInt64) {
         editCount = topic.editCount
+        isRestricted = topic.rows.isRestricted
         for partition in topic.partitions {
             entryCount += partition.firstIndex { $0.sequence > sequence }
             dropped &+= partition.droppedThrough
@@ -51,7 +54,7 @@ struct BackwardSearch: Sendable {
 }
 
 /// Limits the work of one step. It counts the index entries that a read skips, all entries that the search for the last
-/// N messages passes, or the messages that the retention drops.
+/// N messages passes, or the messages that the retention drops. See ``LogSettings/skipLimit``.
 struct SkipBudget {
     private let limit: Int
     private(set) var used = 0

@@ -6,6 +6,8 @@ struct StartResolver {
     let now: WallTime
     let generation: UInt32
     let isTable: Bool
+    /// The last local sequence number when the read began. Later entries have arrived during a pause.
+    let reached: UInt64
 
     /// Returns nil if the budget runs out first. To continue, call it again with the same `search`.
     func resolve(start: ReadStart, search: inout BackwardSearch?, budget: inout SkipBudget) -> TopicPage? {
@@ -82,7 +84,8 @@ struct StartResolver {
     private func undoSkips(in next: inout [Int], before first: Stamp) {
         for (number, partition) in topic.partitions.enumerated() where partition.partition.origin != first.origin {
             let origin = partition.partition.origin
-            next[number] = max(next[number], partition.firstIndex { Stamp(time: $0.time, origin: origin) > first })
+            let index = partition.firstIndex { Stamp(time: $0.time, origin: origin) > first || $0.sequence > reached }
+            next[number] = max(next[number], index)
         }
     }
 
