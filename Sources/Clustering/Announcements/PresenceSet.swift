@@ -87,18 +87,43 @@ struct PresenceSet {
 struct LocalPresence {
     /// How many changes are kept. A peer that is further behind gets the whole set.
     static let keptChanges = 16_384
+    /// How many bytes of states the kept changes may hold, beyond the size of the set's own states. Without this limit,
+    /// they could hold tens of MiB long after their clients have left.
+    private static let keptStateBytes = 1 << 20
 
     private(set) var set = PresenceSet()
     private(set) var version: UInt64 = 0
     private var changes: [PresenceChange] = []
+    /// The size of the states in `set` and in `changes`, in bytes.
+    private var stateBytes = (ofSet: 0, ofChanges: 0)
 
     /// Applies a presence change of one of this node's clients. Returns nil if the change has no effect.
     mutating func apply(_ change: PresenceChange) -> (what: PresenceEvent.What, entry: PresenceEntry)? {
+        let replacedBytes = set[change.key]?.state.count ?? 0
         guard let result = set.apply(change) else { return nil }
         version += 1
         changes.append(change)
-        if changes.count >= Self.keptChanges * 2 { changes.removeFirst(changes.count - Self.keptChanges) }
+        stateBytes.ofSet += Self.stateSize(of: change) - replacedBytes
+        stateBytes.ofChanges += Self.stateSize(of: change)
+        dropOldChanges()
         return result
+    }
+
+    /// Drops the oldest changes, once there are twice as many as a limit allows.
+    private mutating func dropOldChanges() {
+        // A peer needs the changes that were made while it received the whole set. A larger set takes longer to send.
+        let byteLimit = Self.keptStateBytes + stateBytes.ofSet
+        guard changes.count >= 2 * Self.keptChanges || stateBytes.ofChanges >= 2 * byteLimit else { return }
+        var count = 0
+        while changes.count - count > Self.keptChanges || stateBytes.ofChanges > byteLimit {
+            stateBytes.ofChanges -= Self.stateSize(of: changes[count])
+            count += 1
+        }
+        changes.removeFirst(count)
+    }
+
+    private static func stateSize(of change: PresenceChange) -> Int {
+        if case .set(_, let entry) = change { entry.state.count } else { 0 }
     }
 
     /// The changes after a version; nil if some of them are no longer kept.

@@ -174,6 +174,21 @@ struct PresenceAnnouncementsTests {
         #expect(right.counts == (own: 1, peers: 0))
     }
 
+    @Test("keep few large states of clients who have left")
+    func largeStates() {
+        var left = PresenceAnnouncements(node: first)
+        func hasChanges(after version: UInt64) -> Bool {
+            left.changes(after: version, in: WireVersions.spoken.highest) != nil
+        }
+        let keys = (0..<4_000).map { PresenceKey(.member, in: topic, connection: "\($0)") }
+        let entry = PresenceEntry(
+            user: "eve", since: WallTime(milliseconds: 1), state: Array(repeating: 49, count: 1_024))
+        _ = left.announce(keys.map { .set($0, entry) }, topics: noTopics)
+        #expect(hasChanges(after: 1))
+        _ = left.announce(keys.map { .remove($0) }, topics: noTopics)
+        #expect(!hasChanges(after: 1_000) && hasChanges(after: 3_500))
+    }
+
     @Test("are ignored if they are not based on the version that the receiver has")
     func order() {
         var right = PresenceAnnouncements(node: second)
