@@ -51,6 +51,13 @@ struct PeerShortageTests {
         #expect(acceptedCount(from: eve) { .setPresence(topic("disk/\($0)"), state: state) } == expected)
     }
 
+    @Test("limits new typing indicators, but leaves the room for subscriptions")
+    func limitsTyping() {
+        let started = acceptedCount(from: eve) { .typing(topic("disk/\($0)"), isTyping: true, state: []) }
+        let renewed = acceptedCount(from: eve) { .typing(topic("disk/\($0 % 5)"), isTyping: true, state: []) }
+        #expect([started, renewed, acceptedCount(from: eve) { .follow("new/\($0)/#") }] == [5, 30, 5])
+    }
+
     @Test("limits the wildcards of a consumer")
     func limitsConsumers() {
         let options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(60), window: 1)

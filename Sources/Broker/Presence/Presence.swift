@@ -31,6 +31,8 @@ package struct Presence {
     /// The connections whose users are typing.
     private var typists: [ConnectionID: Typist] = [:]
     private var typistsOfTopics: [TopicName: ConnectionList] = [:]
+    /// The number of typing indicators of this loop's connections.
+    private(set) var typingCount = 0
     /// Limits how often each connection can start a typing indicator. An entry is added when a connection starts its
     /// first indicator, and removed when the connection closes.
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
@@ -370,6 +372,8 @@ package struct Presence {
 
     // MARK: Typing
 
+    func isTyping(_ connection: ConnectionID, in name: TopicName) -> Bool { typists[connection]?.topics[name] != nil }
+
     /// Records that the user is typing. Announces it unless the user was already typing in this topic.
     ///
     /// - Returns: false if the user is typing in too many topics, or has started typing too often in a short time.
@@ -389,6 +393,7 @@ package struct Presence {
         typists[connection, default: Typist(session: session)].topics[name] = turn.now.monotonic
         guard own[name] == nil else { return true }
         typistsOfTopics[name].append(connection)
+        typingCount += 1
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: state, generation: generation)
         turn.emit(.announce([.set(PresenceKey(.typing, in: name, connection: session), entry)]))
         turn.schedule(.typing(connection, name), at: turn.now.monotonic + settings.presence.typingLimit)
@@ -401,6 +406,7 @@ package struct Presence {
         typists[existing: connection].topics[name] = nil
         if typist.topics.count == 1 { typists[connection] = nil }
         typistsOfTopics[name].remove(connection)
+        typingCount -= 1
         turn.cancel(.typing(connection, name))
         turn.emit(.announce([.remove(PresenceKey(.typing, in: name, connection: typist.session))]))
     }

@@ -43,6 +43,10 @@ final class PresenceHandler {
             presence.stopTyping(name, connection, &turn)
         } else if context.hasControlBacklog(.announcements) {
             return turn.refuse(.loopIsBehind, connection, reference)
+        } else if !presence.isTyping(connection, in: name),
+            !context.admitTyping(of: sessionIndex, total: presence.typingCount)
+        {
+            return turn.refuse(.peerIsShortOfMemory, connection, reference)
         } else if !presence.startTyping(
             name, generation: generation, state, context.sessions[sessionIndex].participant, &turn)
         {

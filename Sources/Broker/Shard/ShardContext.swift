@@ -56,6 +56,8 @@ package final class ShardContext {
     /// See ``admitJoins(_:of:at:)``.
     private var joinRates: UserRates
     private var announcementAllowance: AnnouncementAllowance
+    /// Typing has an allowance of its own, so that it cannot keep a user from subscribing.
+    private var typingAllowance: AnnouncementAllowance
 
     private unowned var recordDeliverer: (any RecordDeliverer)?
     private unowned var announcementCounter: (any AnnouncementCounter)?
@@ -81,6 +83,7 @@ package final class ShardContext {
             perSecond: max(1, Self.joinsPerSecond / location.loops),
             burst: max(Self.joinBurst, settings.presence.perLoop))
         announcementAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
+        typingAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
         sessions = Sessions(settings: settings)
         self.topics = Topics(deliveredThrough: deliveredThrough)
         subscriptions = Subscriptions(interestLimit: settings.interestLimit, loops: location.loops)
@@ -260,6 +263,13 @@ extension ShardContext {
         return announcementAllowance.admit(
             count, from: account(of: sessionIndex), total: entries + subscriptions.interestCount, shortage: shortage,
             nodes: ledger.memberCount)
+    }
+
+    /// Like ``admitAnnouncements(_:of:)``, for a new typing indicator. `total` is the loop's number of indicators.
+    func admitTyping(of sessionIndex: SessionIndex, total: Int) -> Bool {
+        guard let shortage = ledger.peerShortage else { return true }
+        return typingAllowance.admit(
+            1, from: account(of: sessionIndex), total: total, shortage: shortage, nodes: ledger.memberCount)
     }
 
     /// Whom a session's requests count against. Anonymous clients count by address. No token has a user name that
