@@ -283,6 +283,19 @@ final class ConsumerGroupTests {
         #expect(bench.shard.consumerGroupBytes.messages == 0)
     }
 
+    @Test("frees messages when the node becomes short of memory, and loses none")
+    func shortage() {
+        start { $0.consumers.groupMessageBytes = 80_000 }
+        let eve = open("eve", window: 8)
+        join(eve, groups: 0..<4)
+        let payloads = numbers(10).map { $0 + String(repeating: "x", count: 1_000) }
+        publish("jobs/eve", payloads)
+        #expect(bench.shard.consumerGroupBytes.messages > 10_000)
+        bench.run { [bench] in $0.setShortOfMemory(true, at: bench.now, into: &$1) }
+        #expect(bench.shard.consumerGroupBytes.messages <= 10_000)
+        #expect(process(eve).sorted() == payloads.flatMap { Array(repeating: $0, count: 4) }.sorted())
+    }
+
     @Test("is suspended until one of its users has room for its positions", arguments: [false, true])
     func positionLimit(isJoinedByAlice: Bool) {
         start { $0.consumers.groupPositionBytes = 10 * 256 }

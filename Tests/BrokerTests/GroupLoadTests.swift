@@ -199,6 +199,23 @@ extension GroupTests {
         #expect(sent(bench).count == 2_000)
     }
 
+    @Test("unload their messages when the node becomes short of memory, and lose none")
+    func shortage() {
+        let bench = bench { $0.groups.memoryBytes = 200_000 }
+        bench.create("work")
+        let first = join(bench, 0, acknowledges: true)
+        for _ in 1...5 { bench.publish("work", "\"\(String(repeating: "x", count: 25_000))\"") }
+        bench.deliver()
+        bench.close(first.client)
+        _ = bench.announced()
+        bench.wait(.seconds(2))
+        bench.run { $0.setShortOfMemory(true, at: bench.now, into: &$1) }
+        bench.tellPresence([far("far", acknowledges: true)])
+        #expect(bench.reads.map(\.1.byteLimit) == [25_000])
+        bench.runUntilIdle()
+        #expect(sent(bench).compactMap { $0.item.record.message?.offset } == [1, 2, 3, 4, 5])
+    }
+
     @Test("reload no more than they need and can keep")
     func sizeOfReload() throws {
         let bench = bench { $0.groups.memoryBytes = 20_000 }

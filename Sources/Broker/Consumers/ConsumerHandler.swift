@@ -299,6 +299,8 @@ final class ConsumerHandler {
         }
     }
 
+    func setShortOfMemory(_ isShort: Bool, _ turn: inout Turn) { memoryLimiter.setShortOfMemory(isShort, &turn) }
+
     /// Closes a group's dispatcher if its cursors use too much memory.
     ///
     /// Each user has a quota for this memory. The dispatcher stays open as long as one user in the group has quota

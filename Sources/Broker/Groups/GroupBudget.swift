@@ -44,7 +44,9 @@ struct GroupBudget {
     /// because they are hardly any cheaper.
     private static let smallestShare = 8 << 10
 
-    private let byteLimit: Int
+    /// Whether the node is short of memory. If so, the groups may load fewer messages.
+    var isShortOfMemory = false
+    private let normalByteLimit: Int
     private let readLimit: Int
     private let entryLimit: Int
     private let normalAllowance: Allowance
@@ -66,13 +68,15 @@ struct GroupBudget {
     private var waitingReaders = ArrivalList<GroupKey>()
 
     init(settings: ShardSettings.GroupSettings) {
-        byteLimit = settings.memoryBytes
+        normalByteLimit = settings.memoryBytes
         readLimit = settings.concurrentReads
         entryLimit = settings.entriesPerUser
         normalAllowance = Allowance(waiting: settings.waiting, window: settings.window, isReduced: false)
         reducedAllowance = Allowance(
             waiting: min(settings.waiting, 8), window: min(settings.window, 2), isReduced: true)
     }
+
+    private var byteLimit: Int { normalByteLimit / (isShortOfMemory ? ShardSettings.groupShortageDivisor : 1) }
 
     /// Records how many entries a group has, and charges all of them to `account`.
     mutating func setEntryCount(_ count: Int, of key: GroupKey, isIdle: Bool, chargedTo account: Account) {

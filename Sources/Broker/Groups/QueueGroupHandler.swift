@@ -101,6 +101,8 @@ final class QueueGroupHandler {
         return !groups.hasMessagesInFlight
     }
 
+    func setShortOfMemory(_ isShort: Bool) { groups.setShortOfMemory(isShort) }
+
     /// Stops sending messages to unreachable nodes, and schedules a reassignment of the partitions.
     func peersChanged(_ change: Peers.Change, _ turn: inout Turn) {
         if change.affectsReachability {

@@ -291,6 +291,16 @@ package struct QueueGroups {
             dispatchers[existing: key].loadedBytes, of: key,
             isOnMemoryTopic: dispatchers[existing: key].isOnMemoryTopic, chargedTo: account)
         while let idle = budget.nextToForget(of: account) { forgetEntries(of: idle, &topics, &turn) }
+        unloadExcess()
+    }
+
+    /// Lowers the limit on loaded messages while the node is short of memory, and frees the excess.
+    mutating func setShortOfMemory(_ isShort: Bool) {
+        budget.isShortOfMemory = isShort
+        unloadExcess()
+    }
+
+    private mutating func unloadExcess() {
         while let holder = budget.nextToUnload() { dispatchers[holder]?.unload() }
     }
 

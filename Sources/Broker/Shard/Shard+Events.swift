@@ -127,6 +127,15 @@ extension Shard {
         for sessionIndex in context.sessions.indexes { sessionHandler.checkAccess(sessionIndex, &turn) }
     }
 
+    /// Called when the node becomes short of memory, and when it recovers. Closing connections does not free the memory
+    /// of groups, because their members can be on other nodes. So the groups get less memory during a shortage.
+    package func setShortOfMemory(_ isShort: Bool, at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        groups.setShortOfMemory(isShort)
+        consumerHandler.setShortOfMemory(isShort, &turn)
+    }
+
     /// Called when nodes have started, stopped or become unreachable. Stops routing requests and group messages to
     /// unreachable nodes, and schedules a reassignment of the queue groups' partitions.
     package func peersChanged(_ living: LivingPeers, at now: Now, into effects: inout [ShardEffect]) {

@@ -38,6 +38,8 @@ package struct ShardSettings: Sendable {
     /// How many new entries one user can make an event loop announce to the other nodes, while one of them is
     /// short of memory; default 4,096. The loop divides it by the cluster's size. See ``AnnouncementAllowance``.
     package var announcementAllowance = 4_096
+    /// While the node is short of memory, the memory limits of queue groups and consumer groups are divided by this.
+    static let groupShortageDivisor = 8
 
     package var connections = ConnectionSettings()
     package var reads = ReadSettings()

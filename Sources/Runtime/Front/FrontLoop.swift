@@ -514,6 +514,11 @@ package final class FrontLoop {
         executeEffects()
     }
 
+    func setShortOfMemory(_ isShort: Bool) {
+        shard.setShortOfMemory(isShort, at: settings.clock(), into: &effects)
+        executeEffects()
+    }
+
     func interestConfirmed(_ id: InterestID) {
         afterDelivering(through: ledger.lastSequence) { [self] in
             shard.interestConfirmed(id, at: settings.clock(), into: &effects)

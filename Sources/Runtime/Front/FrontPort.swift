@@ -179,6 +179,9 @@ package final class FrontPort: MailboxReader {
     /// Replaces the roles and their permissions.
     package func setAccess(_ policy: AccessPolicy) { runBeforeNewRecords { loop, _ in loop.setAccess(policy) } }
 
+    /// Tells the loop whether the node is short of memory, so that its groups use less.
+    func setShortOfMemory(_ isShort: Bool) { run { $0.setShortOfMemory(isShort) } }
+
     /// Replaces the keys, users and rules that authenticate new connections.
     func setAuthentication(_ authentication: Authentication) { run { $0.authentication = authentication } }
 

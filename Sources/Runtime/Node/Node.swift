@@ -139,7 +139,10 @@ package enum Node {
             memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, engine] limit in
                 MemoryGuard(
                     limit: limit, ports: ports, logger: logger, defragment: { engine.defragment() },
-                    setShortage: { engine.ledger.isShortOfMemory.store($0, ordering: .relaxed) },
+                    setShortage: { isShort in
+                        engine.ledger.isShortOfMemory.store(isShort, ordering: .relaxed)
+                        for port in ports { port.setShortOfMemory(isShort) }
+                    },
                     setPressure: { engine.ledger.setMemoryPressure($0) })
             }
             // Join only after all ports are bound. Otherwise a node that fails to start could become a cluster member.

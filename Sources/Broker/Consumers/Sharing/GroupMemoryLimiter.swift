@@ -7,6 +7,7 @@ import Model
 final class GroupMemoryLimiter {
     private let context: ShardContext
     private let consumers: Consumers
+    private var isShortOfMemory = false
 
     init(context: ShardContext, consumers: Consumers) {
         self.context = context
@@ -14,10 +15,17 @@ final class GroupMemoryLimiter {
     }
 
     private var groupMemoryLimit: GroupMemory.Usage {
-        GroupMemory.Usage(
-            positions: context.settings.consumers.groupPositionBytes,
-            messages: context.settings.consumers.groupMessageBytes
-        )
+        let divisor = isShortOfMemory ? ShardSettings.groupShortageDivisor : 1
+        return GroupMemory.Usage(
+            positions: context.settings.consumers.groupPositionBytes / divisor,
+            messages: context.settings.consumers.groupMessageBytes / divisor)
+    }
+
+    /// Lowers the limits while the node is short of memory, and enforces them at once.
+    func setShortOfMemory(_ isShort: Bool, _ turn: inout Turn) {
+        isShortOfMemory = isShort
+        guard isShort else { return }
+        for dispatcher in consumers.dispatchers { limitMemory(of: dispatcher, &turn) }
     }
 
     /// The users in a group. The group's memory counts towards the limit of one of them. Returns no users if an admin
