@@ -3,22 +3,21 @@ import Model
 /// Knows which nodes are short of memory, and decides how much each user may still add. See ``GrowthAllowances``.
 struct MemoryShortage: Sendable {
     /// How short of memory this node is.
-    private(set) var pressure = MemoryPressure.normal
+    var pressure = MemoryPressure.normal { didSet { renewAllowancesIfOver() } }
+    /// Whether this node reports a shortage to its peers. Its pressure can still be normal, as long as it finds
+    /// connections to close.
+    var isOnThisNode = false { didSet { renewAllowancesIfOver() } }
     /// Whether another node has reported that it is short of memory.
-    private(set) var isOnPeer = false
+    var isOnPeer = false { didSet { renewAllowancesIfOver() } }
     private var allowances: GrowthAllowances
 
     /// - Parameter allowanceBytes: see ``SequencerSettings/allowanceBytes``.
     init(allowanceBytes: Int) { allowances = GrowthAllowances(bytes: allowanceBytes) }
 
     /// Whether this node or a peer is short of memory.
-    var isOnAnyNode: Bool { isOnPeer || pressure != .normal }
+    var isOnAnyNode: Bool { isOnThisNode || isOnPeer || pressure != .normal }
 
-    /// Notes a change. The allowances are renewed once no node is short of memory.
-    mutating func update(pressure: MemoryPressure, isOnPeer: Bool) {
-        (self.pressure, self.isOnPeer) = (pressure, isOnPeer)
-        if !isOnAnyNode { allowances.reset() }
-    }
+    private mutating func renewAllowancesIfOver() { if !isOnAnyNode { allowances.reset() } }
 
     /// Whether a user may store more data. See ``GrowthAllowances/allows(_:nodes:isEssential:)``.
     func allowsGrowth(by user: String, nodes: Int, isEssential: Bool = false) -> Bool {

@@ -79,7 +79,7 @@ package struct Sequencer: Sendable {
     package var memoryPressure: MemoryPressure {
         get { shortage.pressure }
         set {
-            shortage.update(pressure: newValue, isOnPeer: shortage.isOnPeer)
+            shortage.pressure = newValue
             rows.isShortOfMemory = newValue != .normal
             recent.setShortOfMemory(newValue != .normal)
         }
@@ -88,7 +88,13 @@ package struct Sequencer: Sendable {
     /// Whether another node has reported that it is short of memory. See ``GrowthAllowances``.
     package var isPeerShortOfMemory: Bool {
         get { shortage.isOnPeer }
-        set { shortage.update(pressure: shortage.pressure, isOnPeer: newValue) }
+        set { shortage.isOnPeer = newValue }
+    }
+
+    /// Whether this node reports to its peers that it is short of memory. Its own clients then have allowances too.
+    package var isShortOfMemory: Bool {
+        get { shortage.isOnThisNode }
+        set { shortage.isOnThisNode = newValue }
     }
 
     /// Whether this node or a peer is short of memory.
@@ -176,7 +182,7 @@ package struct Sequencer: Sendable {
             return refuse(draft, to: topic, because: .diskShareUsedUp)
         }
         // The index limit does not stop tables, so count the partition that a node's first write adds to the index.
-        let addsPartition = isPeerShortOfMemory && topic.kind == .table && draft.isOfClient && ownOffsets[topic] == 0
+        let addsPartition = shortage.isOnAnyNode && topic.kind == .table && draft.isOfClient && ownOffsets[topic] == 0
         if addsPartition, known == nil, !allowsGrowth(by: draft.user, isEssential: true) {
             return refuse(draft, to: topic, because: .allowanceUsedUp)
         }

@@ -140,7 +140,7 @@ package enum Node {
                 MemoryGuard(
                     limit: limit, ports: ports, logger: logger, defragment: { engine.defragment() },
                     setShortage: { isShort in
-                        engine.ledger.isShortOfMemory.store(isShort, ordering: .relaxed)
+                        engine.ledger.setShortOfMemory(isShort)
                         for port in ports { port.setShortOfMemory(isShort) }
                     },
                     setPressure: { engine.ledger.setMemoryPressure($0) })

@@ -138,6 +138,12 @@ package final class SharedLedger: Sendable {
     /// Sets which writes this node refuses to save memory.
     func setMemoryPressure(_ pressure: MemoryPressure) { state.withLock { $0.sequencer.memoryPressure = pressure } }
 
+    /// Sets whether this node is short of memory. If so, it tells its peers, and limits what its own clients add.
+    func setShortOfMemory(_ isShort: Bool) {
+        state.withLock { $0.sequencer.isShortOfMemory = isShort }
+        isShortOfMemory.store(isShort, ordering: .relaxed)
+    }
+
     /// Sets whether another node is short of memory. If so, this node limits what its clients add.
     func setPeerShortOfMemory(_ isShort: Bool) {
         state.withLock { state in

@@ -63,6 +63,15 @@ struct AllowanceTests {
         #expect(refusals == [.allowanceUsedUp, nil])
     }
 
+    @Test("limits its clients in its own shortage too, even while it still finds connections to close")
+    mutating func ownShortage() throws {
+        (sequencer.isPeerShortOfMemory, sequencer.isShortOfMemory) = (false, true)
+        var counts = [try createTopics(of: "eve")]
+        sequencer.isShortOfMemory = false
+        counts.append(try createTopics(of: "eve"))
+        #expect(counts == [10, 100])
+    }
+
     @Test("divides the allowance among the members of the cluster")
     mutating func members() throws {
         let origin = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 20))
