@@ -285,7 +285,7 @@ final class ConsumerGroupTests {
 
     @Test("frees messages when the node becomes short of memory, and loses none")
     func shortage() {
-        start { $0.consumers.groupMessageBytes = 80_000 }
+        start { $0.groupBytesInShortage.messages = 10_000 }
         let eve = open("eve", window: 8)
         join(eve, groups: 0..<4)
         let payloads = numbers(10).map { $0 + String(repeating: "x", count: 1_000) }

@@ -201,7 +201,7 @@ extension GroupTests {
 
     @Test("unload their messages when the node becomes short of memory, and lose none")
     func shortage() {
-        let bench = bench { $0.groups.memoryBytes = 200_000 }
+        let bench = bench { $0.groupBytesInShortage.messages = 25_000 }
         bench.create("work")
         let first = join(bench, 0, acknowledges: true)
         for _ in 1...5 { bench.publish("work", "\"\(String(repeating: "x", count: 25_000))\"") }

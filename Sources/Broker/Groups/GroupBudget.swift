@@ -44,8 +44,8 @@ struct GroupBudget {
     /// because they are hardly any cheaper.
     private static let smallestShare = 8 << 10
 
-    /// Whether the node is short of memory. If so, the groups may load fewer messages.
-    var isShortOfMemory = false
+    /// A further limit on the loaded bytes while the node is short of memory; otherwise nil.
+    var shortageLimit: Int?
     private let normalByteLimit: Int
     private let readLimit: Int
     private let entryLimit: Int
@@ -76,7 +76,7 @@ struct GroupBudget {
             waiting: min(settings.waiting, 8), window: min(settings.window, 2), isReduced: true)
     }
 
-    private var byteLimit: Int { normalByteLimit / (isShortOfMemory ? ShardSettings.groupShortageDivisor : 1) }
+    private var byteLimit: Int { min(normalByteLimit, shortageLimit ?? .max) }
 
     /// Records how many entries a group has, and charges all of them to `account`.
     mutating func setEntryCount(_ count: Int, of key: GroupKey, isIdle: Bool, chargedTo account: Account) {

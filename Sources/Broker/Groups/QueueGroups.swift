@@ -296,7 +296,7 @@ package struct QueueGroups {
 
     /// Lowers the limit on loaded messages while the node is short of memory, and frees the excess.
     mutating func setShortOfMemory(_ isShort: Bool) {
-        budget.isShortOfMemory = isShort
+        budget.shortageLimit = isShort ? settings.groupBytesInShortage.messages : nil
         unloadExcess()
     }
 

@@ -38,8 +38,9 @@ package struct ShardSettings: Sendable {
     /// How many new entries one user can make an event loop announce to the other nodes, while one of them is
     /// short of memory; default 4,096. The loop divides it by the cluster's size. See ``AnnouncementAllowance``.
     package var announcementAllowance = 4_096
-    /// While the node is short of memory, the memory limits of queue groups and consumer groups are divided by this.
-    static let groupShortageDivisor = 8
+    /// While the node is short of memory, these values cap the limits on the loaded messages of groups, and on the read
+    /// positions of consumer groups. Defaults 4 and 8 MiB, which are the limits of the smallest node.
+    package var groupBytesInShortage = (messages: 4 << 20, positions: 8 << 20)
 
     package var connections = ConnectionSettings()
     package var reads = ReadSettings()

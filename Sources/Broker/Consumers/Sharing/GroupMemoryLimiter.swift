@@ -15,10 +15,10 @@ final class GroupMemoryLimiter {
     }
 
     private var groupMemoryLimit: GroupMemory.Usage {
-        let divisor = isShortOfMemory ? ShardSettings.groupShortageDivisor : 1
+        let cap = isShortOfMemory ? context.settings.groupBytesInShortage : (messages: .max, positions: .max)
         return GroupMemory.Usage(
-            positions: context.settings.consumers.groupPositionBytes / divisor,
-            messages: context.settings.consumers.groupMessageBytes / divisor)
+            positions: min(context.settings.consumers.groupPositionBytes, cap.positions),
+            messages: min(context.settings.consumers.groupMessageBytes, cap.messages))
     }
 
     /// Lowers the limits while the node is short of memory, and enforces them at once.
