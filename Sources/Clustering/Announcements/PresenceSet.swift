@@ -87,9 +87,11 @@ struct PresenceSet {
 struct LocalPresence {
     /// How many changes are kept. A peer that is further behind gets the whole set.
     static let keptChanges = 16_384
-    /// How many bytes of states the kept changes may hold, beyond the size of the set's own states. Without this limit,
-    /// they could hold tens of MiB long after their clients have left.
+    /// How many bytes of states the kept changes may hold, beyond the size of the set itself. Without this limit, they
+    /// could hold tens of MiB long after their clients have left.
     private static let keptStateBytes = 1 << 20
+    /// The approximate size of an entry without its state, in bytes.
+    private static let entryBytes = 128
 
     private(set) var set = PresenceSet()
     private(set) var version: UInt64 = 0
@@ -112,7 +114,7 @@ struct LocalPresence {
     /// Drops the oldest changes, once there are twice as many as a limit allows.
     private mutating func dropOldChanges() {
         // A peer needs the changes that were made while it received the whole set. A larger set takes longer to send.
-        let byteLimit = Self.keptStateBytes + stateBytes.ofSet
+        let byteLimit = Self.keptStateBytes + stateBytes.ofSet + set.count * Self.entryBytes
         guard changes.count >= 2 * Self.keptChanges || stateBytes.ofChanges >= 2 * byteLimit else { return }
         var count = 0
         while changes.count - count > Self.keptChanges || stateBytes.ofChanges > byteLimit {
