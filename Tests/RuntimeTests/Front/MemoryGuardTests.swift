@@ -68,11 +68,13 @@ struct MemoryGuardTests {
             let memory = FakeMemory(used: 0)
             let memoryGuard = startGuard(of: fixture, measuring: memory)
             defer { memoryGuard.stop() }
+            let start = ContinuousClock.now
             for (percent, expected) in [(110, MemoryPressure.high), (120, .critical), (118, .high), (99, .normal)] {
                 memory.set(used: Self.limit * percent / 100)
                 try await waitUntil { memory.pressure.withLock { $0 } == expected }
                 try await waitUntil { memory.isShort.withLock { $0 } == (expected != .normal) }
             }
+            #expect(ContinuousClock.now - start >= .seconds(5), "a short dip must not end the shortage")
         }
     }
 

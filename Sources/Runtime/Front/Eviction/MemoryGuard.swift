@@ -50,7 +50,7 @@ package struct MemoryGuard: Sendable {
     ///   - limit: the memory limit of the process in bytes.
     ///   - defragment: called when much of the heap is unused. It must not block.
     ///   - setShortage: called with true when closing connections has not brought the node below its limit in time,
-    ///     and with false when it is below the limit again.
+    ///     and with false when it has been below the limit for 5 s.
     ///   - setPressure: called whenever the node must refuse more writes, or may accept more.
     package init(
         limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
@@ -92,6 +92,9 @@ private struct MemoryWatch {
     /// How long memory use may stay at the critical level before the node refuses messages. During this time, the guard
     /// tries to free memory by closing connections. The node also waits this long before it tells its peers.
     private static let evictionTime: Duration = .seconds(1)
+    /// How long the node must be below its limit before a shortage ends. The measures of a shortage free memory, so
+    /// ending them at once would start the next shortage.
+    private static let recoveryTime: Duration = .seconds(5)
     private static let overestimateLimit = 1_024
 
     private let limit: Int
@@ -119,6 +122,8 @@ private struct MemoryWatch {
     }
     /// Since when the memory use has been above the limit; nil if it is not.
     private var aboveLimitSince: MonotonicTime?
+    /// When the shortage ends, unless the memory use is above the limit again before then.
+    private var shortageEnd = MonotonicTime.zero
     private var isShort = false {
         didSet { if isShort != oldValue { setShortage(isShort) } }
     }
@@ -183,7 +188,8 @@ private struct MemoryWatch {
         usedAtLastEviction = nil
         lastResort = MemoryEmergency(limit: limit)
         pressure = .normal
-        (aboveLimitSince, isShort) = (nil, false)
+        aboveLimitSince = nil
+        if LinkClock.now() >= shortageEnd { isShort = false }
     }
 
     /// Updates `pressure`, which decides which writes the node refuses. Called while the node is over its memory limit.
@@ -194,6 +200,7 @@ private struct MemoryWatch {
         // The peers must hear of a shortage even if a client keeps opening connections for the guard to close.
         let since = aboveLimitSince ?? now
         aboveLimitSince = since
+        shortageEnd = now + Self.recoveryTime
         if !mayEvict || now - since >= Self.evictionTime { isShort = true }
         criticalSince = used > emergency.criticalLevel ? criticalSince ?? now : nil
         guard let criticalSince else {
