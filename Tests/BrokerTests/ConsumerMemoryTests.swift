@@ -173,6 +173,26 @@ struct ConsumerMemoryTests {
         #expect(payloadsAfterResuming() == ["7"])
     }
 
+    @Test("exceeds its user's allowance when it closes only to keep an enqueued message", arguments: [false, true])
+    func finalStateBeyondAllowance(isEnqueuedInTime: Bool) {
+        bench.publish("a", "7")
+        let item = bench.ledger.records[bench.ledger.records.count - 1]
+        bench.deliver()
+        let client = subscriber(to: ["a"])
+        replicate()
+        let enqueue = Command.consumer(.enqueue(item, .atLeastOnce, tag: [1]))
+        if isEnqueuedInTime { bench.send(enqueue, from: client) }
+        bench.ledger.isSecondAllowanceUsedUp = true
+        if !isEnqueuedInTime { bench.send(enqueue, from: client) }
+        bench.publish("a", "8")
+        bench.deliver()
+        let before = bench.ledger.growth
+        close(client, isShort: false)
+        #expect((bench.ledger.growth > before) == isEnqueuedInTime)
+        bench.ledger.isSecondAllowanceUsedUp = false
+        #expect(payloadsAfterResuming() == (isEnqueuedInTime ? ["7", "8"] : ["8"]))
+    }
+
     private func groupMember() -> ConnectionID {
         let client = open(0)
         let id = ConsumerSubscription.ID(filter("jobs/+"), group: "g")

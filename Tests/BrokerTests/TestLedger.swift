@@ -212,10 +212,14 @@ final class TestLedger: Ledger {
     var peerShortage: UInt64?
     /// Whether all users have used up what they may add in a shortage of memory.
     var isAllowanceUsedUp = false
+    /// Whether they have also used up the room for changes to existing data.
+    var isSecondAllowanceUsedUp = false
     /// The sum of all charges to the allowances.
     private(set) var growth = 0
 
-    func allowsGrowth(by user: String, isEssential: Bool) -> Bool { !isAllowanceUsedUp || isEssential }
+    func allowsGrowth(by user: String, isEssential: Bool) -> Bool {
+        isEssential ? !isSecondAllowanceUsedUp : !isAllowanceUsedUp
+    }
 
     func chargeGrowth(_ bytes: Int, to user: String) { growth += bytes }
 

@@ -186,10 +186,11 @@ final class ConsumerLifecycle {
     /// cursors lead to all later messages, except for those from an `enqueue` command.
     private func finalSnapshot(of consumer: Consumer) -> ConsumerSnapshot? {
         guard consumer.isOpen, consumer.isDurable else { return nil }
-        let snapshot = consumer.snapshot(isFinal: true).snapshot
+        var snapshot = consumer.snapshot(isFinal: true).snapshot
+        snapshot.hasUnsavedMessage = consumer.window.hasUnsavedEnqueued
         let size = snapshot.progress.count
         if size <= ConsumerLimits.smallBytes || context.hasMemory(size) { return snapshot }
-        return consumer.window.hasUnsavedEnqueued ? snapshot : nil
+        return snapshot.hasUnsavedMessage ? snapshot : nil
     }
 
     func evict(_ consumer: Consumer, _ turn: inout Turn) {

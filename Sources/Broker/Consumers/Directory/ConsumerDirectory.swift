@@ -310,7 +310,8 @@ package struct ConsumerDirectory {
         } else if holder.record.status == .held, !isSuperseded(holder) {
             var record = holder.record
             if let snapshot { record.snapshot = snapshot }
-            if findRoom(for: &record, isAdmin: holder.isAdmin, isFinal: true) != nil { record = holder.record }
+            let mustSave = snapshot?.hasUnsavedMessage == true
+            if findRoom(for: &record, isAdmin: holder.isAdmin, mustSave: mustSave) != nil { record = holder.record }
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
             cleanUp(record, &turn)
@@ -334,12 +335,12 @@ package struct ConsumerDirectory {
     ///
     /// The record of a consumer group counts toward the quota of one user in the group. If that user has no room, the
     /// method charges the record to another user in the group. So one full quota cannot block the whole group.
-    private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool, isFinal: Bool = false) -> Refusal? {
-        guard let refusal = table.refusal(of: record, isAdmin: isAdmin, isFinal: isFinal) else { return nil }
+    private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool, mustSave: Bool = false) -> Refusal? {
+        guard let refusal = table.refusal(of: record, isAdmin: isAdmin, mustSave: mustSave) else { return nil }
         var moved = record
         for user in usersOfGroups[record.key] ?? [] {
             moved.account = user
-            guard table.refusal(of: moved, isAdmin: false, isFinal: isFinal) == nil else { continue }
+            guard table.refusal(of: moved, isAdmin: false, mustSave: mustSave) == nil else { continue }
             record = moved
             return nil
         }

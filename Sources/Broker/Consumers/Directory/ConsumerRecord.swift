@@ -114,6 +114,8 @@ package struct ConsumerSnapshot: Sendable {
     var groups: [ConsumerKey] = []
     /// An encoded ``ConsumerProgress``; empty for a new consumer.
     package var progress: [UInt8] = []
+    /// Whether a closing consumer would lose a message if it returned to its last saved state. This is not stored.
+    var hasUnsavedMessage = false
 
     package init(groups: [ConsumerKey] = [], progress: [UInt8] = []) {
         (self.groups, self.progress) = (groups, progress)

@@ -68,13 +68,13 @@ struct ConsumerTable {
     /// Returns an error if there is no room for the record, and nil otherwise. The cluster limits both the number of
     /// consumers and their total size. A user who is not an admin may use at most half of each limit.
     ///
-    /// - Parameter isFinal: whether the consumer is closing. It could lose messages if its last state were dropped, so
-    ///   the allowances of a shortage do not apply.
-    func refusal(of record: ConsumerRecord, isAdmin: Bool, isFinal: Bool) -> Refusal? {
+    /// - Parameter mustSave: whether the consumer would lose a message without this record. If so, the allowances of a
+    ///   shortage do not apply.
+    func refusal(of record: ConsumerRecord, isAdmin: Bool, mustSave: Bool) -> Refusal? {
         let before = self[record.key]
         if let refusal = limitRefusal(of: record, replacing: before, isAdmin: isAdmin) { return refusal }
         let (oldSize, newSize) = (Self.footprint(of: before), Self.footprint(of: record))
-        let fits = isFinal || newSize <= oldSize || ledger.allowsGrowth(by: record.account, isEssential: oldSize > 0)
+        let fits = mustSave || newSize <= oldSize || ledger.allowsGrowth(by: record.account, isEssential: oldSize > 0)
         return fits ? nil : .allowanceUsedUp
     }
 
