@@ -93,7 +93,7 @@ struct RowHeads: Sendable {
         }
         guard fits(version) else { return .failure(noRoom) }
         var change = Change(version: version, event: event)
-        // Removing readers must always work. It is safe, because a list cannot shrink for ever.
+        // Removing readers must always work, and needs no more memory.
         if let shortage, let known, version.addsReaders(to: known) {
             guard shortage.allowsNewReaders else { return .failure(.allowanceUsedUp) }
             change.rewrittenWeight = RowSize.weight(key: key.text, readers: version.readers, former: .nobody)
@@ -231,6 +231,21 @@ struct RowHeads: Sendable {
         displaced[table, default: [:]][key] = after
         let growth = after.weight(key: key.text) - (before?.weight(key: key.text) ?? 0)
         changeCount(by: growth, in: table, for: message.publisher)
+    }
+
+    /// Returns a key and a version that equal the arguments, but use the memory of the stored row where they can.
+    func sharingMemory(key: String, version: RowVersion, in table: TopicGeneration) -> (
+        key: String, version: RowVersion
+    ) {
+        guard let rows = tables[table], let index = rows.index(forKey: ComposedKey(key)) else { return (key, version) }
+        let (storedKey, head) = (rows[index].key.text, rows[index].value)
+        var lists: [RowReaders] = head.readers.map { [$0] } ?? []
+        if case .some(let list) = head.former { lists.append(list) }
+        func stored(_ list: RowReaders) -> RowReaders { lists.first { $0 == list } ?? list }
+        var former = version.former
+        if case .some(let list) = former { former = .some(stored(list)) }
+        let shared = RowVersion(revision: version.revision, readers: version.readers.map(stored), former: former)
+        return (storedKey.hasSameBytes(as: key) ? storedKey : key, shared)
     }
 
     mutating func forget(_ table: TopicGeneration) {

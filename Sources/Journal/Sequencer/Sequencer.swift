@@ -147,6 +147,49 @@ package struct Sequencer: Sendable {
     /// The position of the last record that this process has written in a slot (hash bucket of topics).
     package func head(of slot: Slot) -> UInt64 { vector[origin, slot] }
 
+    /// Replaces the messages of a new batch with copies, so that the caller can put them into separate pages.
+    ///
+    /// The log keeps a message's topic name, row key and readers for much longer than the message. These fields would
+    /// keep the separate pages in use, so the copies take them from the sequencer's own data.
+    ///
+    /// - Parameter duplicate: must return an equal record that shares no memory with the original.
+    package func copyMessages(in batch: inout [Sequenced], using duplicate: (Record) -> Record) {
+        for index in batch.indices {
+            let item = batch[index]
+            guard let message = item.record.message else { continue }
+            let copy = self.copy(message) { duplicate(item.record.with(.message($0))).message ?? $0 }
+            batch[index] = Sequenced(
+                sequence: item.sequence, record: item.record.with(.message(copy)), isSilent: item.isSilent,
+                isEarlierCopy: item.isEarlierCopy, isLost: item.isLost, isSyncDeferred: item.isSyncDeferred,
+                replacedReaders: item.replacedReaders)
+        }
+    }
+
+    /// A payload of this size has pages of its own, and is not copied. So several messages can keep sharing it.
+    private static let largePayloadBytes = 16 << 10
+
+    private func copy(_ message: Message, using duplicate: (Message) -> Message) -> Message {
+        let isLarge = message.payload.count >= Self.largePayloadBytes
+        var (topic, key, row) = (message.topic, message.key, message.row)
+        if let known = registry.topic(topic)?.name, known.text.hasSameBytes(as: topic.text) { topic = known }
+        if let rowKey = key, let version = row {
+            let table = TopicGeneration(name: topic, generation: message.generation)
+            let shared = rows.sharingMemory(key: rowKey, version: version, in: table)
+            (key, row) = (shared.key, shared.version)
+        }
+        let copy = duplicate(
+            Message(
+                topic: topic, generation: message.generation, offset: message.offset, event: message.event,
+                key: row == nil ? key : nil, publisher: message.publisher, source: message.source,
+                messageID: message.messageID, expiry: nil, payload: isLarge ? [] : message.payload,
+                metadata: message.metadata))
+        return Message(
+            topic: topic, generation: message.generation, offset: message.offset, event: copy.event,
+            key: row == nil ? copy.key : key, publisher: copy.publisher, source: copy.source, messageID: copy.messageID,
+            expiry: message.expiry, payload: isLarge ? message.payload : copy.payload, row: row,
+            formerPayload: message.formerPayload, metadata: copy.metadata)
+    }
+
     // MARK: This node's own records
 
     /// Sequences a message. If it is a duplicate, returns the receipt of the original.

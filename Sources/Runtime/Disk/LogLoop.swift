@@ -89,6 +89,7 @@ struct LogLoop: ~Copyable {
         if log.isShortOfSpace { stall(.full) }
         while !isClosing {
             log.setShortOfMemory(observer.isShortOfMemory)
+            ProcessHeap.setThreadCache(isOff: observer.isShortOfMemory)
             checkIndex(mayHaveShrunk: false)
             let now = clocks().monotonic
             checkDiskSpace(at: now)

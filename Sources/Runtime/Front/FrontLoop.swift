@@ -515,6 +515,7 @@ package final class FrontLoop {
     }
 
     func setShortOfMemory(_ isShort: Bool) {
+        ProcessHeap.setThreadCache(isOff: isShort)
         shard.setShortOfMemory(isShort, at: settings.clock(), into: &effects)
         executeEffects()
     }

@@ -171,6 +171,7 @@ package final class ControlDriver: Sendable {
         }
 
         func apply(_ inputs: [ControlPlane.Input], at now: MonotonicTime) {
+            ProcessHeap.setThreadCache(isOff: ledger.isShortOfMemory)
             for input in inputs { plane.apply(input, at: now, ledger: ledger, into: &effects) }
         }
 

@@ -63,6 +63,15 @@ package enum ProcessHeap {
         return body()
     }
 
+    /// Turns the calling thread's cache of free blocks off or on again. The call is cheap if nothing changes.
+    ///
+    /// The cache hands out any block that the thread has freed, even one from ``withSeparatePages(_:)``. So with the
+    /// cache, long-lived data can end up in those pages. Without it, allocating is slower.
+    @inline(never)
+    static func setThreadCache(isOff: Bool) {
+        if roost_exchange_thread_flag(isOff) != isOff { write(!isOff, to: "thread.tcache.enabled") }
+    }
+
     /// The allocator's counters for the calling thread. They are valid until the thread ends.
     ///
     /// Returns nil if jemalloc was built without statistics. If another allocator serves `malloc`, they never change.

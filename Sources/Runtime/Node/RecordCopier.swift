@@ -1,6 +1,8 @@
 import Model
 
 /// Moves messages to new memory, so that the allocator can free their old pages. See ``FragmentationWatch``.
+///
+/// A node that is short of memory also moves each new message, so that no long-lived data shares its pages.
 struct RecordCopier {
     private var writer = ByteWriter()
     /// The last copy. The next one shares its names if they are equal.

@@ -195,6 +195,10 @@ package final class SharedLedger: Sendable {
         let (result, woken, hasMail) = state.withLock { state in
             var batch: [Sequenced] = []
             let result = body(&state.sequencer, &batch)
+            if state.sequencer.isShortOfMemory, batch.contains(where: { $0.record.message != nil }) {
+                // Keep the messages away from long-lived data, so that they cannot fragment the heap any further.
+                RecordCopier.withCopying { state.sequencer.copyMessages(in: &batch, using: $0) }
+            }
             if let change = batch.last(where: \.changesTopic) {
                 mayHaveTopicChangeBacklog.store(true, ordering: .relaxed)
                 lastTopicChange.store(change.sequence, ordering: .releasing)

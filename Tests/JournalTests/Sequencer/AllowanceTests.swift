@@ -108,6 +108,24 @@ struct AllowanceTests {
         #expect(refusals == [nil, nil, nil, .allowanceUsedUp])
     }
 
+    @Test("copies the messages of a batch without changing them")
+    mutating func copies() throws {
+        for names in [["a", "b"], ["a"], nil] { _ = try write(readers: names) }
+        _ = try write(readers: nil, payload: String(repeating: "1", count: 20_000))
+        _ = try write(readers: nil, payload: "null")
+        _ = try create("stream", owner: "eve")
+        _ = try write(key: "k", to: "stream", by: "eve", id: "id")
+        var (copies, duplicated) = (batch, [Message?]())
+        sequencer.copyMessages(in: &copies) { record in
+            duplicated.append(record.message)
+            return record
+        }
+        #expect(copies.map(\.record.body) == batch.map(\.record.body))
+        #expect(copies.map(\.replacedReaders) == batch.map(\.replacedReaders))
+        #expect(duplicated.map { $0?.payload.count } == [1, 1, 1, 0, 4, 1], "a large payload stays where it is")
+        #expect(duplicated.map { $0?.key } == [nil, nil, nil, nil, nil, "k"], "the key of a row stays where it is")
+    }
+
     @Test("renews the allowances only after all nodes have had enough memory")
     mutating func renewal() throws {
         var counts = [try createTopics(of: "eve")]
