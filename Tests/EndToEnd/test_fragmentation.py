@@ -9,6 +9,7 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from live import live
 from test_floods import frames, send_together
+from test_memory_shares import fill
 from wire import Wire
 
 MEMORY = 256 * MEBIBYTE
@@ -69,3 +70,41 @@ def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durabili
             history = client.history(topic)
         eventually("the memory is free", lambda: memory(node, "RssAnon") < 0.55 * MEMORY)
         assert history and client.history(topic) == history
+
+
+def test_writes_between_messages_do_not_fragment_a_full_node(monkeypatch):
+    """Each shorter list of readers is stored anew, and could keep a slab of dropped headers in use."""
+    limit, topics = 64 * MEBIBYTE, [f"room/{number}" for number in range(64)]
+    # Block sizes from different size classes, and how many such blocks fit in a slab.
+    classes, rows = {112: 256, 96: 128, 192: 64, 224: 128, 296: 64}, range(250)
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    cluster = Cluster(2)
+    large, small = cluster.nodes
+    large.flags += ["--limits-memory-bytes", str(16 * limit)]
+    small.flags += ["--limits-memory-bytes", str(limit)]
+
+    def write_row(size, number, *others):
+        readers = {"users": [block("", size - 48), *others]}
+        return request("publish", "table", key=f"{size}-{number}", message=1, readers=readers, ack="replicated")
+
+    def write(requests):
+        with closing(Wire(large)) as wire:
+            for start in range(0, len(requests), 4):
+                perform(wire, requests[start : start + 4])
+        cluster.await_equal_vectors()
+
+    with cluster, live(large) as client, live(small) as subscriber:
+        client.create("table", kind="table")
+        for topic in topics:
+            client.create(topic, durability="memory")
+        subscriber.subscribe("room/+", filters={"EventType": "none"})
+        write([write_row(size, row, "x") for size in classes for row in rows])
+        assert "a node is short of memory" in fill(large, None, "create-topic", {"topicName": "%0220d"})
+        usage = []
+        for size, blocks in classes.items():
+            headers = {block(name, size - 48): block("", size - 33) for name in range(blocks // 2 - 1)}
+            messages = [request("publish", topic, message=1, headers=headers) for topic in topics]
+            write([each for row in rows for each in (messages[row % len(topics)], write_row(size, row))])
+            usage.append(memory(small, "RssAnon"))
+        # The first round fills the node's buffers.
+        eventually("the node has hardly grown", lambda: memory(small, "RssAnon") < usage[0] + 0.07 * limit)
