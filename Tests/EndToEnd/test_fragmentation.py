@@ -98,6 +98,8 @@ def test_writes_between_messages_do_not_fragment_a_full_node(monkeypatch):
         for topic in topics:
             client.create(topic, durability="memory")
         subscriber.subscribe("room/+", filters={"EventType": "none"})
+        for topic in topics[:4]:  # a node that is short of memory does not enlarge its history
+            client.publish(topic, block("", 900_000))
         write([write_row(size, row, "x") for size in classes for row in rows])
         assert "a node is short of memory" in fill(large, None, "create-topic", {"topicName": "%0220d"})
         usage = []

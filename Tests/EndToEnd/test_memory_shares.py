@@ -208,6 +208,21 @@ def test_a_full_node_makes_its_peers_limit_their_clients(tmp_path):
         eve.publish("table", 1, key="new")
 
 
+@pytest.mark.parametrize("node", [3 * MEMORY], indirect=True)
+def test_a_full_cache_of_message_ids_does_not_grow(node):
+    """With this much memory, the cache holds exactly as many ids as fit into its hash table."""
+    count = 3 * 2**16
+    attributes = {"topicName": "eve", "message": 1, "messageId": "%d"}
+    request = json.dumps({"id": 1, "method": "publish", "attributes": attributes})
+    with live(node, EVE) as eve, closing(Wire(node, token=EVE)) as wire:
+        eve.create("eve")
+        for first in range(0, count, 512):
+            wire.write_all(request % number for number in range(first, first + 512))
+        before = memory(node, "RssAnon")
+        eve.publish("eve", 1, messageId="one more")
+        eventually("the node has hardly grown", lambda: memory(node, "RssAnon") < before + 12 * MEBIBYTE)
+
+
 def test_the_size_of_log_files_depends_on_the_memory(node):
     """A compaction builds a whole file in memory."""
     with live(node, EVE) as eve:

@@ -31,10 +31,10 @@ struct MessageIDCache {
         self.settings = settings
     }
 
-    /// In a shortage, the cache stops growing, because peers keep sending ids. It may still fill a quarter of its
+    /// In a shortage, the cache stops growing, because peers keep sending ids. It may still fill a sixteenth of its
     /// capacity, so that it keeps recognizing retries.
     mutating func setShortOfMemory(_ isShort: Bool) {
-        capacityInShortage = isShort ? capacityInShortage ?? max(order.count, settings.capacity / 4, 1) : nil
+        capacityInShortage = isShort ? capacityInShortage ?? max(messages.count, settings.capacity / 16, 1) : nil
     }
 
     /// The number of cached ids.
@@ -77,15 +77,16 @@ struct MessageIDCache {
     ///   - arrival: when it arrived, by this node's clock. Must not decrease from call to call.
     mutating func insert(_ key: RepeatKey, _ receipt: Receipt, written: HybridTime, arrival: HybridTime) {
         if written < arrival, !written.isWithin(settings.window, of: arrival) { return }
-        messages[key] = Known(receipt: receipt, arrival: arrival)
-        order.append((key, arrival))
         while let oldest = order.first, !oldest.arrival.isWithin(settings.window, of: arrival) { forget(oldest) }
         // Apply the capacity limit to `order`, because it can grow larger than `messages`. If a client keeps recreating
         // a topic, the same key can be in `order` many times.
-        while order.count > capacityInShortage ?? settings.capacity, let oldest = order.first {
+        while order.count >= capacityInShortage ?? settings.capacity, let oldest = order.first {
             forget(oldest)
             lastEviction = oldest.arrival
         }
+        // Insert last. A single entry beyond the capacity could double the dictionary, which never shrinks.
+        messages[key] = Known(receipt: receipt, arrival: arrival)
+        order.append((key, arrival))
     }
 
     private mutating func forget(_ oldest: (key: RepeatKey, arrival: HybridTime)) {

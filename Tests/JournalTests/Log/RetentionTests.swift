@@ -381,7 +381,7 @@ struct RetentionTests {
         try log.append([author.creation(durability: .memory)])
         log.setShortOfMemory(true)
         try log.append((0..<500).map { _ in author.message(isOfMemory: true) })
-        #expect((5_000...10_000).contains(log.memoryBytes))
+        #expect((1_250...2_500).contains(log.memoryBytes))
         log.setShortOfMemory(false)
         try log.append((0..<500).map { _ in author.message(isOfMemory: true) })
         #expect(log.memoryBytes > 30_000)

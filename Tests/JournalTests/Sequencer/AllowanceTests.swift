@@ -180,7 +180,7 @@ struct AllowanceTests {
         _ = try write(key: "k", by: "eve")
         sequencer.memoryPressure = .high
         for number in 0..<100 { _ = try write(key: "k", by: "eve", id: "short\(number)") }
-        #expect(sequencer.recentCount == max(countBefore, 25))
+        #expect(sequencer.recentCount == max(countBefore, 6))
         sequencer.memoryPressure = .normal
         for number in 0..<100 { _ = try write(key: "k", by: "eve", id: "new\(number)") }
         #expect(sequencer.recentCount == 100)

@@ -62,10 +62,10 @@ package struct RingUsage: Sendable {
     /// - Parameter limit: the maximum size of all ring buffers together, in bytes.
     package init(limit: Int) { self.limit = limit }
 
-    /// In a shortage, the ring buffers stop growing, because peers keep sending messages. They may still fill a quarter
-    /// of the limit.
+    /// In a shortage, the ring buffers stop growing, because peers keep sending messages. They may still fill a
+    /// sixteenth of the limit.
     mutating func setShortOfMemory(_ isShort: Bool) {
-        limitInShortage = isShort ? limitInShortage ?? max(bytes, limit / 4) : nil
+        limitInShortage = isShort ? limitInShortage ?? max(bytes, limit / 16) : nil
     }
 
     /// Records the arrival of a new message in a topic of `owner`.
