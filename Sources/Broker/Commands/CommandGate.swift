@@ -131,7 +131,7 @@ extension Refusal {
 
     /// The answer to a user who keeps adding stored data while a node is short of memory.
     package static let allowanceUsedUp = Refusal.unavailable(
-        "a node is short of memory, so you cannot add more topics, rows, readers or consumers: try again later, "
+        "a node is short of memory, and you have used up your allowance for new data: try again later, "
             + "delete unused topics, or give the nodes more memory (limits.memory-bytes)")
 
     /// Whether this refusal is due to a brief overload. If so, a retry of the subscription is likely to succeed soon.

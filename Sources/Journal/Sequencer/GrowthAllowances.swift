@@ -9,8 +9,6 @@ struct GrowthAllowances: Sendable {
     static let topicBytes = 2_048
     /// The memory that a new row takes on a node, in bytes. A large row counts as several: see ``RowSize``.
     static let rowBytes = 1_024
-    /// The memory that a node's first write to a table adds to the index, in bytes.
-    static let partitionBytes = 1_024
     /// How many allowances all users may use together.
     private static let allowanceCount = 4
 

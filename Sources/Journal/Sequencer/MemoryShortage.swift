@@ -10,14 +10,25 @@ struct MemoryShortage: Sendable {
     /// Whether another node has reported that it is short of memory.
     var isOnPeer = false { didSet { renewAllowancesIfOver() } }
     private var allowances: GrowthAllowances
+    private var firstUses: FirstUses
 
     /// - Parameter allowanceBytes: see ``SequencerSettings/allowanceBytes``.
-    init(allowanceBytes: Int) { allowances = GrowthAllowances(bytes: allowanceBytes) }
+    init(allowanceBytes: Int) {
+        allowances = GrowthAllowances(bytes: allowanceBytes)
+        firstUses = FirstUses(bytes: allowanceBytes)
+    }
+
+    /// Whether this node is short of memory, by either sign.
+    var isLocal: Bool { isOnThisNode || pressure != .normal }
 
     /// Whether this node or a peer is short of memory.
-    var isOnAnyNode: Bool { isOnThisNode || isOnPeer || pressure != .normal }
+    var isOnAnyNode: Bool { isLocal || isOnPeer }
 
-    private mutating func renewAllowancesIfOver() { if !isOnAnyNode { allowances.reset() } }
+    private mutating func renewAllowancesIfOver() {
+        guard !isOnAnyNode else { return }
+        allowances.reset()
+        firstUses.reset()
+    }
 
     /// Whether a user may store more data. See ``GrowthAllowances/allows(_:nodes:isEssential:)``.
     func allowsGrowth(by user: String, nodes: Int, isEssential: Bool = false) -> Bool {
@@ -30,6 +41,14 @@ struct MemoryShortage: Sendable {
         allowances.charge(bytes, to: user, isRefundable: isRefundable, nodes: nodes)
     }
 
+    /// Whether a user may enlarge another topic or row for the first time. See ``FirstUses``.
+    func allowsFirstUse(_ account: FirstUses.Account, nodes: Int) -> Bool {
+        !isOnAnyNode || firstUses.allows(account, nodes: nodes)
+    }
+
+    /// Counts a first use, if a node is short of memory.
+    mutating func countFirstUse(_ account: FirstUses.Account) { if isOnAnyNode { firstUses.count(account) } }
+
     /// What a write may add to a table; nil if no node is short of memory.
     func limits(onRowOf draft: Draft, nodes: Int) -> RowHeads.Shortage? {
         guard isOnAnyNode else { return nil }
@@ -38,6 +57,8 @@ struct MemoryShortage: Sendable {
         }
         var refusal: SequencerRefusal? = pressure == .normal ? nil : .shortOfMemory
         if refusal == nil, !allows(isEssential: false) { refusal = .allowanceUsedUp }
-        return RowHeads.Shortage(refusalOfNewRows: refusal, allowsNewReaders: allows(isEssential: true))
+        return RowHeads.Shortage(
+            refusalOfNewRows: refusal, allowsNewReaders: allows(isEssential: true),
+            allowsFirstReaders: !draft.isOfClient || allowsFirstUse(.readers(writer: draft.user), nodes: nodes))
     }
 }

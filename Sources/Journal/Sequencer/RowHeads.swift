@@ -38,6 +38,8 @@ struct RowHeads: Sendable {
         var formerPayload: [UInt8]?
         /// The ``RowSize`` weight of the row's new list, if the write adds readers during a shortage; otherwise 0.
         var rewrittenWeight = 0
+        /// Whether the write makes a public row private.
+        var addsFirstReaders = false
     }
 
     /// What a write may add while a node is short of memory.
@@ -46,6 +48,8 @@ struct RowHeads: Sendable {
         let refusalOfNewRows: SequencerRefusal?
         /// Whether a write may add readers to an existing row.
         let allowsNewReaders: Bool
+        /// Whether a write may make a public row private.
+        let allowsFirstReaders: Bool
     }
 
     /// Checks the publisher's rights and creates the next version of a row.
@@ -93,6 +97,8 @@ struct RowHeads: Sendable {
         }
         guard fits(version) else { return .failure(noRoom) }
         var change = Change(version: version, event: event)
+        change.addsFirstReaders = version.readers != nil && known?.isDeleted == false && known?.readers == nil
+        if change.addsFirstReaders, shortage?.allowsFirstReaders == false { return .failure(.allowanceUsedUp) }
         // Removing readers must always work, and needs no more memory.
         if let shortage, let known, version.addsReaders(to: known) {
             guard shortage.allowsNewReaders else { return .failure(.allowanceUsedUp) }

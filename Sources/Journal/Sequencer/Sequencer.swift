@@ -81,7 +81,7 @@ package struct Sequencer: Sendable {
         set {
             shortage.pressure = newValue
             rows.isShortOfMemory = newValue != .normal
-            recent.setShortOfMemory(newValue != .normal)
+            recent.setShortOfMemory(shortage.isLocal)
         }
     }
 
@@ -94,7 +94,10 @@ package struct Sequencer: Sendable {
     /// Whether this node reports to its peers that it is short of memory. Its own clients then have allowances too.
     package var isShortOfMemory: Bool {
         get { shortage.isOnThisNode }
-        set { shortage.isOnThisNode = newValue }
+        set {
+            shortage.isOnThisNode = newValue
+            recent.setShortOfMemory(shortage.isLocal)
+        }
     }
 
     /// Whether this node or a peer is short of memory.
@@ -224,9 +227,10 @@ package struct Sequencer: Sendable {
         if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
             return refuse(draft, to: topic, because: .diskShareUsedUp)
         }
-        // The index limit does not stop tables, so count the partition that a node's first write adds to the index.
-        let addsPartition = shortage.isOnAnyNode && topic.kind == .table && draft.isOfClient && ownOffsets[topic] == 0
-        if addsPartition, known == nil, !allowsGrowth(by: draft.user, isEssential: true) {
+        // The limit on the index hardly counts partitions. Dead letters are exempt, because they have no user.
+        let addsPartition =
+            shortage.isOnAnyNode && draft.isOfClient && ownOffsets[topic] == 0 && topic.name.deadLetterSource == nil
+        if addsPartition, known == nil, !shortage.allowsFirstUse(.partition(writer: draft.user), nodes: nodeCount) {
             return refuse(draft, to: topic, because: .allowanceUsedUp)
         }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
@@ -265,8 +269,9 @@ package struct Sequencer: Sendable {
         if shortage.isOnAnyNode, let change, draft.isOfClient {
             let weight = max(rows.count - rowsBefore, change.rewrittenWeight)
             shortage.charge(weight * GrowthAllowances.rowBytes, to: draft.user, nodes: nodeCount)
+            if change.addsFirstReaders { shortage.countFirstUse(.readers(writer: draft.user)) }
         }
-        if addsPartition { shortage.charge(GrowthAllowances.partitionBytes, to: draft.user, nodes: nodeCount) }
+        if addsPartition { shortage.countFirstUse(.partition(writer: draft.user)) }
         if let key, let known {
             recent.setDuplicate(of: key, sequence: sequence)
             return .success(known.asRepeat(sequence: sequence))
@@ -412,6 +417,11 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let entry = registry.entries[name], let topic = entry.live else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
+        if entry.lastChange == nil, !name.isTopLevelSystem, name.deadLetterSource == nil {
+            let account = FirstUses.Account.settings(owner: topic.owner, isByOwnerOrAdmin: isByOwnerOrAdmin)
+            guard shortage.allowsFirstUse(account, nodes: nodeCount) else { return .failure(.allowanceUsedUp) }
+            shortage.countFirstUse(account)
+        }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
         // Every change contains all of the topic's settings. If two changes conflict, the one with the higher revision

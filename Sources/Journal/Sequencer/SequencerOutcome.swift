@@ -24,7 +24,7 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case rowLimit(Int)
     /// The node has no memory for another topic or row.
     case shortOfMemory
-    /// A node is short of memory, and the user may add no more topics, rows or readers (``GrowthAllowances``).
+    /// A node is short of memory, and the user may add no more stored data (``GrowthAllowances``).
     case allowanceUsedUp
     /// The node has no memory for any new message (``MemoryPressure/critical``).
     case outOfMemory

@@ -39,11 +39,13 @@ struct AllowanceTests {
         return nil
     }
 
-    /// Writes the row `k` as Eve. With nil, the write keeps the row's readers.
-    private mutating func write(readers: [String]?, payload: String = "1") throws -> SequencerRefusal? {
+    /// Writes a row as Eve. With nil, the write keeps the row's readers.
+    private mutating func write(key: String = "k", readers: [String]?, payload: String = "1") throws
+        -> SequencerRefusal?
+    {
         let wish: RowDraft.Readers = readers.map { .changed(RowReaders(users: $0, groups: [])) } ?? .kept
         let draft = Draft(
-            topic: try TopicName("table"), event: "", key: "k", publisher: "eve", source: "s", messageID: nil,
+            topic: try TopicName("table"), event: "", key: key, publisher: "eve", source: "s", messageID: nil,
             timeToLive: nil, payload: Array(payload.utf8), row: RowDraft(readers: wish, rights: .all, writer: nil))
         if case .failure(let refusal) = sequencer.publish(draft, at: wall, into: &batch) { return refusal }
         return nil
@@ -86,7 +88,7 @@ struct AllowanceTests {
     @Test("counts new rows, and keeps accepting changes to existing ones")
     mutating func rows() throws {
         let count = try (0..<100).count { try write(key: "\($0)", by: "eve") == nil }
-        #expect(count == 19, "the first write also adds a partition")
+        #expect(count == 20)
         let refusals = [
             try write(key: "new", by: "eve"), try write(key: "0", by: "eve"), try write(key: "new", by: "ada"),
         ]
@@ -159,6 +161,36 @@ struct AllowanceTests {
         #expect(counts == [10, 0])
     }
 
+    @Test("counts the first write to each topic, and separately the first change to its settings")
+    mutating func firstUses() throws {
+        sequencer.isPeerShortOfMemory = false
+        for number in 0..<100 { _ = try create("t\(number)", owner: "eve") }
+        sequencer.isPeerShortOfMemory = true
+        let written = try (0..<100).count { try write(key: "k", to: "t\($0)", by: "eve") == nil }
+        let changed = try [false, true, true].map { isByOwner in
+            try (0..<100).count { number in
+                let result = sequencer.change(
+                    try TopicName("t\(number)"), retention: Retention(messages: 1), permission: nil,
+                    isByOwnerOrAdmin: isByOwner, at: wall, into: &batch)
+                return (try? result.get()) != nil
+            }
+        }
+        #expect(written == 40)
+        #expect(changed == [40, 80, 80], "a topic that has been changed can be changed again")
+        let refusal = try write(key: "k", to: "t0", by: "eve")
+        #expect(refusal == nil)
+    }
+
+    @Test("counts the public rows that a user makes private, apart from new rows")
+    mutating func firstReaders() throws {
+        sequencer.isPeerShortOfMemory = false
+        for number in 0..<100 { _ = try write(key: "\(number)", by: "eve") }
+        sequencer.isPeerShortOfMemory = true
+        _ = try createTopics(of: "eve")
+        let count = try (0..<100).count { try write(key: "\($0)", readers: ["eve"]) == nil }
+        #expect(count == 40)
+    }
+
     @Test("counts this node's first write to each table, even if the row exists")
     mutating func partitions() throws {
         let origin = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 20))
@@ -174,14 +206,15 @@ struct AllowanceTests {
         #expect(count == 40)
     }
 
-    @Test("stops remembering more message ids when its own node is short of memory", arguments: [0, 60])
-    mutating func messageIDs(countBefore: Int) throws {
+    @Test(
+        "stops remembering more message ids when its own node is short of memory", arguments: [0, 60], [false, true])
+    mutating func messageIDs(countBefore: Int, isPressureNormal: Bool) throws {
         for number in 0..<countBefore { _ = try write(key: "k", by: "eve", id: "old\(number)") }
         _ = try write(key: "k", by: "eve")
-        sequencer.memoryPressure = .high
+        if isPressureNormal { sequencer.isShortOfMemory = true } else { sequencer.memoryPressure = .high }
         for number in 0..<100 { _ = try write(key: "k", by: "eve", id: "short\(number)") }
         #expect(sequencer.recentCount == max(countBefore, 6))
-        sequencer.memoryPressure = .normal
+        (sequencer.memoryPressure, sequencer.isShortOfMemory) = (.normal, false)
         for number in 0..<100 { _ = try write(key: "k", by: "eve", id: "new\(number)") }
         #expect(sequencer.recentCount == 100)
     }
