@@ -175,11 +175,13 @@ struct DeliveringTests {
 
     @Test(
         "to a congested connection comes from the log if the buffers of all topics together are too large",
-        arguments: [(1_000_000, false), (1_000, true)])
-    func bufferLimit(limit: Int, needsLog: Bool) {
+        arguments: [(1_000_000, false), (1_000, true)], [false, true])
+    func bufferLimit(buffers: (limit: Int, needsLog: Bool), isShortOfMemory: Bool) {
+        let (limit, needsLog) = buffers
         var settings = ShardSettings()
-        settings.reads.totalRecentBytes = limit
+        settings.reads.totalRecentBytes = isShortOfMemory ? 16 * limit : limit
         let bench = Bench(settings: settings)
+        bench.run { $0.setShortOfMemory(isShortOfMemory, at: bench.now, into: &$1) }
         let client = bench.open(0)
         let names = (0..<10).map { "t/\($0)" }
         for name in names {

@@ -16,6 +16,8 @@ final class NumberingHandler {
         peerOrders = PeerOrders(byteLimit: context.settings.peerOrderBytes)
     }
 
+    func setShortOfMemory(_ isShort: Bool) { peerOrders.isShortOfMemory = isShort }
+
     func readNumbered(
         _ history: NumberedHistory, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

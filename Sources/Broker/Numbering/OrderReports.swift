@@ -90,6 +90,8 @@ package struct PeerOrders {
 
     /// The approximate memory limit of both tables together. The table `newer` is full at half of it.
     private let byteLimit: Int
+    /// Whether the node is short of memory. If so, the tables get a fraction of `byteLimit`.
+    package var isShortOfMemory = false
 
     /// The approximate memory of an entry's key and containers, in bytes, without the topic's name.
     private static let entryBytes = 512
@@ -109,7 +111,8 @@ package struct PeerOrders {
 
     private var isNewerFull: Bool {
         let bytes: Int = newerSize * Self.unitBytes + newerOverheadBytes
-        return newerSize > Self.sizeLimit || bytes > byteLimit / 2
+        let limit: Int = byteLimit / (isShortOfMemory ? ShardSettings.bufferDivisorInShortage : 1)
+        return newerSize > Self.sizeLimit || bytes > limit / 2
     }
 
     package mutating func append(

@@ -128,10 +128,12 @@ extension Shard {
     }
 
     /// Called when the node becomes short of memory, and when it recovers. Closing connections does not free the memory
-    /// of groups, because their members can be on other nodes. So the groups get less memory during a shortage.
+    /// of groups, or of buffers that clients on other nodes can fill. So these get less memory during a shortage.
     package func setShortOfMemory(_ isShort: Bool, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
+        context.topics.isShortOfMemory = isShort
+        numbering.setShortOfMemory(isShort)
         groups.setShortOfMemory(isShort)
         consumerHandler.setShortOfMemory(isShort, &turn)
     }

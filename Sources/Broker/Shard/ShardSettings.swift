@@ -41,6 +41,8 @@ package struct ShardSettings: Sendable {
     /// While the node is short of memory, these values cap the limits on the loaded messages of groups, and on the read
     /// positions of consumer groups. Defaults 4 and 8 MiB, which are the limits of the smallest node.
     package var groupBytesInShortage = (messages: 4 << 20, positions: 8 << 20)
+    /// While the node is short of memory, the limits of the catch-up buffers and of ``PeerOrders`` are divided by this.
+    static let bufferDivisorInShortage = 16
 
     package var connections = ConnectionSettings()
     package var reads = ReadSettings()

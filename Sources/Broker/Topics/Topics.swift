@@ -28,6 +28,8 @@ package struct Topics {
     /// An estimate of the total size of the catch-up buffers, in bytes. It is never too low. It can be too high,
     /// because it is not reduced when a reader leaves.
     private var bufferedBytes = 0
+    /// Whether the node is short of memory. If so, the catch-up buffers get a fraction of their usual limit.
+    var isShortOfMemory = false
     private var freeIndexes: [TopicIndex] = []
     private var freeLists: [ListID] = []
     private var listCount: UInt32 = 0
@@ -233,7 +235,8 @@ package struct Topics {
         guard self[topic].hasReaders else { return }
         bufferedBytes += self[topic].appendToRecent(item, within: settings)
         buffered.insert(topic)
-        guard bufferedBytes > settings.reads.totalRecentBytes else { return }
+        let limit = settings.reads.totalRecentBytes / (isShortOfMemory ? ShardSettings.bufferDivisorInShortage : 1)
+        guard bufferedBytes > limit else { return }
         for each in buffered { states[each.rawValue]?.dropRecent() }
         (buffered, bufferedBytes) = ([], 0)
     }

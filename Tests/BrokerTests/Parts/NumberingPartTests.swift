@@ -41,9 +41,10 @@ struct OrderReportsTests {
         #expect(cursor(1) != nil && cursor(1, of: second) == nil)
     }
 
-    @Test("are forgotten when the reports of many other topics fill their memory", arguments: [1, 300])
-    mutating func memory(topicCount: Int) {
-        orders = PeerOrders(byteLimit: 256_000)
+    @Test("are forgotten when the reports of many other topics fill their memory", arguments: [1, 300], [false, true])
+    mutating func memory(topicCount: Int, isShortOfMemory: Bool) {
+        orders = PeerOrders(byteLimit: isShortOfMemory ? 16 * 256_000 : 256_000)
+        orders.isShortOfMemory = isShortOfMemory
         deliverMessage(from: first, after: .zero)
         for number in 0..<300 {
             let name = topic(String(repeating: "x", count: 250) + "\(number % topicCount)")
