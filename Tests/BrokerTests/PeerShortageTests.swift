@@ -42,13 +42,20 @@ struct PeerShortageTests {
         #expect(acceptedCount(from: eve) { .follow("disk/\($0)") } == 30)
     }
 
-    @Test("limits the large states of members who joined earlier", arguments: [(100, 30), (1_000, 5)])
-    func limitsStates(size: Int, expected: Int) {
+    @Test(
+        "limits the states that change their size, unless they become short",
+        arguments: [(0, 64, 30), (0, 1_000, 5), (1_000, 900, 5), (200, 100, 5), (1_000, 999, 30), (1_000, 10, 30)])
+    func limitsStates(oldSize: Int, size: Int, expected: Int) {
+        func setStates(of size: Int) -> Int {
+            let state = [UInt8](repeating: UInt8(ascii: "1"), count: size)
+            return acceptedCount(from: eve) { .setPresence(topic("disk/\($0)"), state: state) }
+        }
         bench.ledger.peerShortage = nil
         _ = acceptedCount(from: eve) { .follow("disk/\($0)", presence: .member) }
+        if oldSize > 0 { _ = setStates(of: oldSize) }
+        bench.wait(.seconds(10))
         bench.ledger.peerShortage = 2
-        let state = [UInt8](repeating: UInt8(ascii: "1"), count: size)
-        #expect(acceptedCount(from: eve) { .setPresence(topic("disk/\($0)"), state: state) } == expected)
+        #expect(setStates(of: size) == expected)
     }
 
     @Test("limits new typing indicators, but leaves the room for subscriptions")

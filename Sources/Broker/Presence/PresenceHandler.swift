@@ -44,7 +44,7 @@ final class PresenceHandler {
         } else if context.hasControlBacklog(.announcements) {
             return turn.refuse(.loopIsBehind, connection, reference)
         } else if !presence.isTyping(connection, in: name),
-            !context.admitTyping(of: sessionIndex, total: presence.typingCount)
+            !context.admitPresenceUpdate(of: sessionIndex, total: presence.typingCount)
         {
             return turn.refuse(.peerIsShortOfMemory, connection, reference)
         } else if !presence.startTyping(
@@ -172,20 +172,27 @@ final class PresenceHandler {
     ) {
         if context.hasPresenceBacklog() { return turn.refuse(.loopIsBehind, participant.connection, reference) }
         if let sessionIndex = context.sessions.index(of: participant.connection),
-            !context.admitAnnouncements(growth(to: state, in: name, of: participant), of: sessionIndex)
+            needsOtherBlockSize(state, in: name, of: participant),
+            !context.admitPresenceUpdate(of: sessionIndex, total: presence.typingCount)
         {
             return turn.refuse(.peerIsShortOfMemory, participant.connection, reference)
         }
         presence.setState(name, state, reference, participant, &turn)
     }
 
-    /// States are measured in steps of this many bytes, so that small changes do not use up a user's allowance.
-    private static let stateStepBytes = 256
+    /// A state of up to this many bytes needs no allowance, so that a member can always clear it or set a short status.
+    private static let freeStateBytes = 64
+    /// The smallest difference between two size classes of the allocator, in bytes.
+    private static let blockStepBytes = 16
 
-    /// How many announcements a member's new state counts for: 1 if it reaches a higher step, otherwise 0.
-    private func growth(to state: [UInt8], in name: TopicName, of participant: Participant) -> Int {
-        guard let size = presence.stateSize(of: participant.connection, in: name) else { return 0 }
-        return state.count / Self.stateStepBytes > size / Self.stateStepBytes ? 1 : 0
+    /// Whether a peer may be unable to reuse the memory of a member's old state for the new one.
+    ///
+    /// Even a smaller state can need more memory. It goes to a slab of its own size class, while the states of other
+    /// members keep the old slab in use.
+    private func needsOtherBlockSize(_ state: [UInt8], in name: TopicName, of participant: Participant) -> Bool {
+        guard state.count > Self.freeStateBytes, let size = presence.stateSize(of: participant.connection, in: name)
+        else { return false }
+        return (state.count - 1) / Self.blockStepBytes != (size - 1) / Self.blockStepBytes
     }
 
     /// Call this when a connection logs in as another user. Such a login is a presence change, and presence changes

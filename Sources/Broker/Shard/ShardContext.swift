@@ -56,8 +56,8 @@ package final class ShardContext {
     /// See ``admitJoins(_:of:at:)``.
     private var joinRates: UserRates
     private var announcementAllowance: AnnouncementAllowance
-    /// Typing has an allowance of its own, so that it cannot keep a user from subscribing.
-    private var typingAllowance: AnnouncementAllowance
+    /// Typing and presence states have their own allowance, so that they cannot keep a user from subscribing.
+    private var presenceUpdateAllowance: AnnouncementAllowance
 
     private unowned var recordDeliverer: (any RecordDeliverer)?
     private unowned var announcementCounter: (any AnnouncementCounter)?
@@ -83,7 +83,7 @@ package final class ShardContext {
             perSecond: max(1, Self.joinsPerSecond / location.loops),
             burst: max(Self.joinBurst, settings.presence.perLoop))
         announcementAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
-        typingAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
+        presenceUpdateAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
         sessions = Sessions(settings: settings)
         self.topics = Topics(deliveredThrough: deliveredThrough)
         subscriptions = Subscriptions(interestLimit: settings.interestLimit, loops: location.loops)
@@ -265,10 +265,12 @@ extension ShardContext {
             nodes: ledger.memberCount)
     }
 
-    /// Like ``admitAnnouncements(_:of:)``, for a new typing indicator. `total` is the loop's number of indicators.
-    func admitTyping(of sessionIndex: SessionIndex, total: Int) -> Bool {
+    /// Like ``admitAnnouncements(_:of:)``, for a new typing indicator or a presence state of another size.
+    ///
+    /// - Parameter total: the loop's number of typing indicators.
+    func admitPresenceUpdate(of sessionIndex: SessionIndex, total: Int) -> Bool {
         guard let shortage = ledger.peerShortage else { return true }
-        return typingAllowance.admit(
+        return presenceUpdateAllowance.admit(
             1, from: account(of: sessionIndex), total: total, shortage: shortage, nodes: ledger.memberCount)
     }
 
