@@ -173,7 +173,8 @@ final class ConsumerSender {
         guard let message = item.record.message else { preconditionFailure("protocols enqueue only messages") }
         try ConsumerLimits.checkSize(tag.count, of: "the tag", in: 1...ConsumerLimits.tagBytes)
         guard consumer.window.acceptsEnqueued else { throw .rateLimited }
-        // With this message, the consumer would have to be saved when it closes, however large it is by then.
+        // An unsaved enqueued message forces a save when the consumer closes, and that save ignores the allowance.
+        // So check the allowance here.
         if consumer.isDurable, case .exclusive(let user, _) = consumer.key,
             !context.ledger.allowsGrowth(by: String(decoding: user, as: UTF8.self), isEssential: true)
         {

@@ -1,4 +1,4 @@
-/// Limits, while a node is short of memory, how many existing topics and rows a user may enlarge for the first time.
+/// Limits one-time writes that add memory to an existing topic or row, while a node is short of memory.
 ///
 /// Each such write takes a few hundred bytes on every node, and a user can prepare tens of thousands of them. Each kind
 /// has its own count, apart from ``GrowthAllowances``. So a user who has stored too much can still shorten a retention

@@ -18,7 +18,7 @@ struct MemoryShortage: Sendable {
         firstUses = FirstUses(bytes: allowanceBytes)
     }
 
-    /// Whether this node is short of memory, by either sign.
+    /// Whether this node reports a shortage or is under memory pressure.
     var isLocal: Bool { isOnThisNode || pressure != .normal }
 
     /// Whether this node or a peer is short of memory.

@@ -99,7 +99,7 @@ struct RowHeads: Sendable {
         var change = Change(version: version, event: event)
         change.addsFirstReaders = version.readers != nil && known?.isDeleted == false && known?.readers == nil
         if change.addsFirstReaders, shortage?.allowsFirstReaders == false { return .failure(.allowanceUsedUp) }
-        // Removing readers must always work, and needs no more memory.
+        // Removing readers needs no more memory, so it needs no allowance.
         if let shortage, let known, version.addsReaders(to: known) {
             guard shortage.allowsNewReaders else { return .failure(.allowanceUsedUp) }
             change.rewrittenWeight = RowSize.weight(key: key.text, readers: version.readers, former: .nobody)

@@ -227,7 +227,8 @@ package struct Sequencer: Sendable {
         if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
             return refuse(draft, to: topic, because: .diskShareUsedUp)
         }
-        // The limit on the index hardly counts partitions. Dead letters are exempt, because they have no user.
+        // The limit on the index counts only a small part of a partition's memory, so limit new partitions here. Dead
+        // letters are exempt, because they have no user.
         let addsPartition =
             shortage.isOnAnyNode && draft.isOfClient && ownOffsets[topic] == 0 && topic.name.deadLetterSource == nil
         if addsPartition, known == nil, !shortage.allowsFirstUse(.partition(writer: draft.user), nodes: nodeCount) {

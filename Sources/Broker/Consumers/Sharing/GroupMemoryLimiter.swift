@@ -3,7 +3,7 @@ import Model
 /// Limits the memory that one user's consumer groups use on this event loop.
 ///
 /// One limit applies to the messages that the groups hold in memory. Another applies to the groups' read positions.
-/// Reaching a limit loses no messages, because the messages are still in the log.
+/// Reaching a limit loses no messages of disk topics, because they are still in the log.
 final class GroupMemoryLimiter {
     private let context: ShardContext
     private let consumers: Consumers
