@@ -131,8 +131,8 @@ extension Refusal {
 
     /// The answer to a user who keeps adding stored data while a node is short of memory.
     package static let allowanceUsedUp = Refusal.unavailable(
-        "a node is short of memory, and you have used up your allowance for new data: try again later, "
-            + "delete unused topics, or give the nodes more memory (limits.memory-bytes)")
+        "a node is short of memory, and the allowance for new data is used up until it recovers: restart that node, "
+            + "delete data, or give the nodes more memory (limits.memory-bytes)")
 
     /// Whether this refusal is due to a brief overload. If so, a retry of the subscription is likely to succeed soon.
     /// Other causes of `unavailable`, such as too many topics or a full disk, can last until an operator steps in.

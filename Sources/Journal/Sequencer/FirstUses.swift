@@ -2,7 +2,7 @@
 ///
 /// Each such write takes a few hundred bytes on every node, and a user can prepare tens of thousands of them. Each kind
 /// has its own count, apart from ``GrowthAllowances``. So a user who has stored too much can still shorten a retention
-/// or make a row private.
+/// or make a row private with a short list of readers.
 struct FirstUses: Sendable {
     /// A kind of write, and the user whom it counts against.
     enum Account: Hashable, Sendable {

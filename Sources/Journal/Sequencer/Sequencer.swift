@@ -100,9 +100,6 @@ package struct Sequencer: Sendable {
         }
     }
 
-    /// Whether this node or a peer is short of memory.
-    package var isAnyNodeShortOfMemory: Bool { shortage.isOnAnyNode }
-
     /// Whether a user may store more data, as far as the shortage of a node is concerned. See ``GrowthAllowances``.
     ///
     /// - Parameter isEssential: whether existing data cannot work without this growth.

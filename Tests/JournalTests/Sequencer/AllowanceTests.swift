@@ -172,7 +172,9 @@ struct AllowanceTests {
                 let result = sequencer.change(
                     try TopicName("t\(number)"), retention: Retention(messages: 1), permission: nil,
                     isByOwnerOrAdmin: isByOwner, at: wall, into: &batch)
-                return (try? result.get()) != nil
+                guard case .failure(let refusal) = result else { return true }
+                #expect(refusal == .allowanceUsedUp)
+                return false
             }
         }
         #expect(written == 40)
