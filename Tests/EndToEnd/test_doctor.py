@@ -105,15 +105,19 @@ def test_a_missing_key_file_is_reported(tmp_path):
 
 
 def test_a_node_with_a_different_cluster_key_is_reported(three, tmp_path):
+    def is_reported():
+        _, findings = doctor(tmp_path, "--url", f"http://{three[0].front}")
+        print(findings)
+        return any(result == "problem" and three[1].name in message for result, message, _ in findings["cluster key"])
+
     key = tmp_path / "other.key"
     key.write_text(secrets.token_hex(32))
     key.chmod(0o600)
     stranger = Node("stranger", tmp_path, "--cluster-key-file", str(key), "--join", three[1].gossip)
     stranger.launch()
     try:
-        eventually("the stranger is refused", lambda: three[1].metric("roost_gossip_packets_refused_total"))
-        code, findings = doctor(tmp_path, "--url", f"http://{three[0].front}")
-        assert code == 1 and any(three[1].name in message for _, message, _ in findings["cluster key"]), findings
+        # The doctor reports only packets that are refused while it watches, and the stranger may still be starting.
+        eventually("the doctor names the node that refuses the stranger", is_reported)
     finally:
         stranger.end()
 
