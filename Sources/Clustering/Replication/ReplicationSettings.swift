@@ -85,6 +85,8 @@ package struct ReplicationSettings: Sendable {
     /// The limit for records that are waiting to be synced to disk, in bytes. At this limit, the node gives its peers
     /// no more flow control credit.
     package var unsyncedBytes = 64 * 1_024 * 1_024
+    /// Replaces ``unsyncedBytes`` while this node is short of memory.
+    var unsyncedBytesInShortage: Int { unsyncedBytes / 4 }
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package let fetchTimeout: Duration = .seconds(10)
     /// For each peer, the maximum number of memory-topic partitions whose missing messages this node tries to fetch. If

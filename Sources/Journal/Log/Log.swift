@@ -78,8 +78,12 @@ package struct Log: Sendable {
     /// The size of all memory topics' messages in bytes.
     package var memoryBytes: Int { ringUsage.bytes }
 
-    /// Tells the log whether this node is short of memory. If so, the history of memory topics stops growing.
-    package mutating func setShortOfMemory(_ isShort: Bool) { ringUsage.setShortOfMemory(isShort) }
+    /// Tells the log whether this node is short of memory. If so, the history of memory topics stops growing, and the
+    /// cache of the newest records shrinks with the next append.
+    package mutating func setShortOfMemory(_ isShort: Bool) {
+        ringUsage.setShortOfMemory(isShort)
+        cache.isShortOfMemory = isShort
+    }
 
     /// The number of topics that have a full index. A topic with only one message can use a compact form instead.
     package var fullIndexCount: Int { topics.byteCounts.count }

@@ -28,6 +28,8 @@ package struct LoopMailboxes: Sendable {
     private var boxes: [Box]
     /// The number of wildcard subscriptions on each loop.
     private var wildcardCounts: [Int]
+    /// Whether the node is short of memory. If so, publishers and peers must wait at a quarter of the usual backlog.
+    package var isShortOfMemory = false
 
     private struct Box {
         /// This is an array rather than a `Deque`, because a loop usually takes all records at once. The array can then
@@ -62,15 +64,19 @@ package struct LoopMailboxes: Sendable {
     /// Whether an event loop is over the limit. Publishes must be refused until it has caught up.
     package var isFull: Bool { boxes.contains { $0.bytes > limit } }
 
-    /// Whether any mailbox holds more than half of its limit. Heavy publishers must then wait.
-    package var isHalfFull: Bool { boxes.contains { $0.bytes > limit / 2 } }
+    /// Whether any mailbox holds so much that heavy publishers must wait: normally more than half of its limit.
+    package var needsBackpressure: Bool { boxes.contains { $0.bytes > backpressureBytes } }
+
+    private var backpressureBytes: Int { isShortOfMemory ? limit / 8 : limit / 2 }
 
     /// Whether an event loop's mailbox holds more than a quarter of its limit.
     package func isFilling(_ loop: Int) -> Bool { boxes[loop].bytes > limit / 4 }
 
     /// Whether an event loop is so far behind that peers must stop sending records. Each side leaves room for the
     /// other: peers may fill only half of a mailbox, but can continue for a while if local clients have filled it.
-    package var isFullForPeers: Bool { boxes.contains { $0.peerBytes > limit / 2 || $0.bytes > limit + limit / 4 } }
+    package var isFullForPeers: Bool {
+        boxes.contains { $0.peerBytes > backpressureBytes || $0.bytes > limit + limit / 4 }
+    }
 
     /// Adds a batch to every mailbox. Returns the loops that must be woken: normally those whose mailbox was empty.
     ///

@@ -140,7 +140,11 @@ package final class SharedLedger: Sendable {
 
     /// Sets whether this node is short of memory. If so, it tells its peers, and limits what its own clients add.
     func setShortOfMemory(_ isShort: Bool) {
-        state.withLock { $0.sequencer.isShortOfMemory = isShort }
+        state.withLock { state in
+            state.sequencer.isShortOfMemory = isShort
+            state.mailboxes.isShortOfMemory = isShort
+            noteSize(of: state.mailboxes)
+        }
         isShortOfMemory.store(isShort, ordering: .relaxed)
     }
 
@@ -233,7 +237,7 @@ package final class SharedLedger: Sendable {
 
     /// See ``Ledger/hasWriteBacklog``. It is false while the node refuses writes, so that refusals are not delayed.
     var hasWriteBacklog: Bool {
-        guard queues.hasBacklog || state.withLock({ $0.mailboxes.isHalfFull }) else { return false }
+        guard queues.hasBacklog || state.withLock({ $0.mailboxes.needsBackpressure }) else { return false }
         return unavailableReason == nil && !queues.isFenced
     }
 

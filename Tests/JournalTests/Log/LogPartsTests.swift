@@ -69,6 +69,16 @@ struct RecordCacheTests {
         #expect(cache.record(at: 13) == nil && cache[cache.firstIndex(from: 12)].sequence == 14)
     }
 
+    @Test("keeps an eighth as many records while the node is short of memory")
+    mutating func shortage() {
+        var cache = RecordCache(after: 10)
+        cache.append((0..<1_000).map { _ in author.message() }, limit: 100_000)
+        let usual = cache.count
+        cache.isShortOfMemory = true
+        cache.append([author.message()], limit: 100_000)
+        #expect(usual < 1_000 && cache.count == usual / 8)
+    }
+
     @Test("drops old registry changes early, but only those before its oldest message")
     mutating func leadingChanges() {
         let limit = RecordCache.leadingChangeLimit

@@ -51,6 +51,16 @@ struct LoopMailboxesTests {
         #expect(!mailboxes.isFullForPeers)
     }
 
+    @Test("make peers and heavy publishers wait sooner while the node is short of memory")
+    func shortage() throws {
+        let own = Origin(node: NodeID(rawValue: 2), epoch: Epoch(rawValue: 1))
+        var mailboxes = LoopMailboxes(loops: 1, limit: 100_000, own: own)
+        _ = mailboxes.append(try records(1...1, payload: 20_000))
+        #expect(!mailboxes.isFullForPeers && !mailboxes.needsBackpressure)
+        mailboxes.isShortOfMemory = true
+        #expect(mailboxes.isFullForPeers && mailboxes.needsBackpressure && !mailboxes.isFull)
+    }
+
     @Test("stop publishers at their limit, and peers a quarter above it")
     func givenLimit() throws {
         var mailboxes = LoopMailboxes(loops: 1, limit: 100_000)

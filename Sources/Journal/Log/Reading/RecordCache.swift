@@ -11,6 +11,8 @@ package struct RecordCache: Sendable {
     private var records = RecordBuffer()
     /// A local sequence number. Every record in the log after this number is also in the cache.
     package private(set) var floor: UInt64
+    /// Whether the node is short of memory. If so, the cache uses only an eighth of its limit.
+    package var isShortOfMemory = false
 
     /// Creates an empty cache for the records after the local sequence number `sequence`.
     package init(after sequence: UInt64 = 0) {
@@ -27,7 +29,7 @@ package struct RecordCache: Sendable {
         for index in batch.indices where !batch[index].record.isOfMemory {
             records.append(batch[index].record, sequence: batch[index].sequence)
         }
-        if let dropped = records.trim(to: limit) { floor = dropped }
+        if let dropped = records.trim(to: isShortOfMemory ? limit / 8 : limit) { floor = dropped }
         while records.count > Self.leadingChangeLimit, records.startsWithRegistryChange {
             floor = records.removeFirst().sequence
         }
