@@ -57,6 +57,7 @@ let package = Package(
         .systemLibrary(name: "CChecksum"),
         .systemLibrary(name: "CEpoll"),
         .systemLibrary(name: "CSandbox"),
+        .target(name: "CMallocOptions"),
 
         // The core modules contain the logic and perform no I/O.
         .target(name: "Model", dependencies: ["COpenSSL"], swiftSettings: inlinableEverywhere),
@@ -84,8 +85,8 @@ let package = Package(
         .target(
             name: "Runtime",
             dependencies: nio + [
-                "Assets", "Broker", "CEpoll", "Clustering", "CMalloc", "CNanomsg", "COpenSSL", "CSandbox", "CSQLite",
-                "CUring", "CZlib", "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
+                "Assets", "Broker", "CEpoll", "Clustering", "CMalloc", "CMallocOptions", "CNanomsg", "COpenSSL",
+                "CSandbox", "CSQLite", "CUring", "CZlib", "Dialects", "JSON", "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
                 .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "Hummingbird", package: "hummingbird"),

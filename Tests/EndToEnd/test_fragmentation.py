@@ -13,9 +13,15 @@ from test_memory_shares import fill
 from wire import Wire
 
 MEMORY = 256 * MEBIBYTE
-# The allocator keeps blocks of this size in groups of 32, and can free only a whole group.
+# With `large_slabs`, the allocator keeps blocks of this size in slabs of 32, and can free only a whole slab.
 BLOCK_BYTES = 850
 ROUNDS = 160
+
+
+@pytest.fixture
+def large_slabs(monkeypatch):
+    """Gives the nodes jemalloc's default slabs. A test then needs far fewer requests to fragment the heap."""
+    monkeypatch.setenv("MALLOC_CONF", "slab_sizes:default")
 
 
 def request(method, topic, **attributes):
@@ -54,6 +60,27 @@ def perform(wire, requests):
     assert all(response["ok"] for response in itertools.islice(responses, len(requests)))
 
 
+def test_a_row_key_keeps_only_one_page_of_closed_subscriptions_in_use():
+    keys_per_connection, connection_count = 60, 60
+    with Cluster(1) as (node,), live(node) as client:
+        client.create("table", kind="table")
+        for number in range(keys_per_connection):
+            client.create(f"quiet/{number}")
+        before = memory(node, "RssAnon")
+        with ExitStack() as connections:
+            for connection in range(connection_count):
+                requests = []
+                for number in range(keys_per_connection):
+                    # Each key follows enough blocks of its size to fill one of jemalloc's default slabs (20 KiB).
+                    filters = {block(f"{number}-{key}", 280): True for key in range(63)}
+                    requests.append(request("subscribe", f"quiet/{number}", filters=filters))
+                    requests.append(request("publish", "table", key=block(f"{connection}-{number}", 250), message=1))
+                perform(connections.enter_context(closing(Wire(node))), requests)
+            growth = memory(node, "RssAnon") - before
+        eventually("most of the memory is free", lambda: memory(node, "RssAnon") - before < growth / 2)
+
+
+@pytest.mark.usefixtures("large_slabs")
 @pytest.mark.parametrize(
     ("durability", "requests"), [("memory", small_messages), ("disk", small_messages), ("memory", large_messages)]
 )
@@ -72,6 +99,7 @@ def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durabili
         assert history and client.history(topic) == history
 
 
+@pytest.mark.usefixtures("large_slabs")
 def test_writes_between_messages_do_not_fragment_a_full_node(monkeypatch):
     """Each shorter list of readers is stored anew, and could keep a slab of dropped headers in use."""
     limit, topics = 64 * MEBIBYTE, [f"room/{number}" for number in range(64)]

@@ -3,7 +3,7 @@ import Model
 /// Decides when the node defragments its heap. Redis calls this *active defragmentation*.
 ///
 /// The allocator cannot free a page while one block in it is in use. If a client alternates messages with
-/// subscriptions and then disconnects, each stored message keeps about 30 times its size in use.
+/// subscriptions and then disconnects, each stored message keeps many times its size in use.
 package struct FragmentationWatch {
     /// The shortest time between two measurements, which are slow.
     private static let interval: Duration = .seconds(2)
