@@ -193,6 +193,19 @@ struct ConsumerMemoryTests {
         #expect(payloadsAfterResuming() == (isEnqueuedInTime ? ["7", "8"] : ["8"]))
     }
 
+    @Test("gets only enqueued messages that need no save, once the allowance is used up", arguments: [false, true])
+    func enqueueBeyondAllowance(needsSave: Bool) {
+        bench.publish("a", "7")
+        let item = bench.ledger.records[bench.ledger.records.count - 1]
+        bench.deliver()
+        let client = subscriber(to: ["a"])
+        replicate()
+        _ = bench.lines(client)
+        bench.ledger.isSecondAllowanceUsedUp = true
+        bench.send(.consumer(.enqueue(item, needsSave ? .atLeastOnce : .unacknowledged, tag: [1])), from: client)
+        #expect(bench.lines(client).contains { $0.hasPrefix("refused") } == needsSave)
+    }
+
     private func groupMember() -> ConnectionID {
         let client = open(0)
         let id = ConsumerSubscription.ID(filter("jobs/+"), group: "g")

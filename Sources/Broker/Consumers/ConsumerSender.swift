@@ -175,7 +175,7 @@ final class ConsumerSender {
         guard consumer.window.acceptsEnqueued else { throw .rateLimited }
         // An unsaved enqueued message forces a save when the consumer closes, and that save ignores the allowance.
         // So check the allowance here.
-        if consumer.isDurable, case .exclusive(let user, _) = consumer.key,
+        if guarantee != .unacknowledged, consumer.isDurable, case .exclusive(let user, _) = consumer.key,
             !context.ledger.allowsGrowth(by: String(decoding: user, as: UTF8.self), isEssential: true)
         {
             throw .allowanceUsedUp

@@ -227,7 +227,10 @@ package struct DeliveryWindow {
     }
 
     /// Whether a delivery from an `enqueue` command, such as a retained message, has not been saved yet.
-    var hasUnsavedEnqueued: Bool { deliveries.values.contains { !$0.tag.isEmpty && $0.id.serial > savedThrough } }
+    /// Deliveries without a guarantee do not count.
+    var hasUnsavedEnqueued: Bool {
+        deliveries.values.contains { !$0.tag.isEmpty && $0.guarantee != .unacknowledged && $0.id.serial > savedThrough }
+    }
 
     mutating func markSaved(through serial: UInt64) { savedThrough = max(savedThrough, serial) }
 
