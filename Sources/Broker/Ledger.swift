@@ -103,6 +103,11 @@ package protocol Ledger: AnyObject {
     /// by itself.
     func chargeGrowth(_ bytes: Int, to user: String)
 
+    /// Counts changes that other nodes must keep. Returns false if the user is *suspended*: a node is far above its
+    /// memory limit, and the user is among those who make the most changes. The ledger counts topics
+    /// and rows by itself.
+    func admitChanges(_ count: Int, by user: String) -> Bool
+
     /// Why the node takes no content or topic changes from clients; nil if it takes them. After a stall, the node may
     /// not know that a topic has become private.
     var fenceReason: String? { get }
@@ -209,6 +214,9 @@ extension Ledger {
 
     /// By default, there are no allowances.
     package func chargeGrowth(_ bytes: Int, to user: String) {}
+
+    /// By default, no user is suspended.
+    package func admitChanges(_ count: Int, by user: String) -> Bool { true }
 
     /// By default, a disk is never low on space.
     package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? { nil }

@@ -248,6 +248,31 @@ struct ConsumerTests {
         #expect(refusals == [false, true])
     }
 
+    @Test("can resume while its user is suspended, but cannot be created")
+    func suspension() {
+        _ = open(0, name: "old")
+        bench.ledger.isSuspending = true
+        let resumed: [String] = bench.lines(open(1, name: "old"))
+        let created: [String] = bench.lines(open(2, name: "new"))
+        let refusals: [Bool] = [resumed, created].map { lines in lines.contains { $0.contains("the busiest users") } }
+        #expect(refusals == [false, true])
+    }
+
+    @Test(
+        "of a suspended user is saved only if it is small, or keeps about the same size",
+        arguments: [(300, 10, true), (4_500, 4_400, true), (4_500, 3_000, false), (3_000, 4_500, false)])
+    func savesWhileSuspended(oldSize: Int, newSize: Int, isSaved: Bool) {
+        let client = open(0, name: "device")
+        for size in [oldSize, newSize] {
+            _ = bench.lines(client)
+            send(.setState([UInt8](repeating: 1, count: size)), from: client)
+            bench.wait(.seconds(2))
+            replicate()
+            bench.ledger.isSuspending = true
+        }
+        #expect(bench.lines(client).contains { $0.contains("the busiest users") } != isSaved)
+    }
+
     @Test("counts towards its user's allowance until it ends")
     func allowance() {
         let client = subscriber(.atLeastOnce)

@@ -42,6 +42,27 @@ struct PeerShortageTests {
         #expect(acceptedCount(from: eve) { .follow("disk/\($0)") } == 30)
     }
 
+    @Test("refuses what a suspended user would make the peer keep, but not plain subscriptions")
+    func suspension() {
+        bench.send(.follow("disk/0", presence: .member), from: eve)
+        bench.runUntilIdle()
+        bench.ledger.isSuspending = true
+        let room = topic("disk/0")
+        let commands: [Command] = [
+            .setPresence(room, state: [49]), .typing(room, isTyping: true, state: []),
+            .request(Command.Ask(topic: room, payload: [UInt8](repeating: 49, count: 20_000))), .follow("new/#"),
+            .follow("disk/1"), .typing(room, isTyping: false, state: []),
+            .request(Command.Ask(topic: room, payload: [49])),
+        ]
+        let refusals = commands.map { (command: Command) -> Bool in
+            _ = bench.lines(eve)
+            bench.send(command, from: eve)
+            bench.runUntilIdle()
+            return bench.lines(eve).contains { $0.contains("node is short of memory") }
+        }
+        #expect(refusals == [true, true, true, true, false, false, false])
+    }
+
     @Test(
         "limits the states that change their size, unless they become short",
         arguments: [(0, 64, 30), (0, 1_000, 5), (1_000, 900, 5), (200, 100, 5), (1_000, 999, 30), (1_000, 10, 30)])

@@ -223,6 +223,11 @@ final class TestLedger: Ledger {
 
     func chargeGrowth(_ bytes: Int, to user: String) { growth += bytes }
 
+    /// Whether all users are suspended.
+    var isSuspending = false
+
+    func admitChanges(_ count: Int, by user: String) -> Bool { !isSuspending }
+
     var topicCount: Int { registry.liveCount }
 
     func definition(of name: TopicName) -> TopicDefinition? { registry.topic(name) }

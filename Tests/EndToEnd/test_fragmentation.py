@@ -9,7 +9,8 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from live import live
 from test_floods import frames, send_together
-from test_memory_shares import fill
+from test_memory_shares import EVE, ROOT, fill
+from tokens import auth_flags
 from wire import Wire
 
 MEMORY = 256 * MEBIBYTE
@@ -100,15 +101,15 @@ def test_messages_between_subscriptions_do_not_keep_their_memory_in_use(durabili
 
 
 @pytest.mark.usefixtures("large_slabs")
-def test_writes_between_messages_do_not_fragment_a_full_node(monkeypatch):
+def test_writes_between_messages_do_not_fragment_a_full_node(tmp_path):
     """Each shorter list of readers is stored anew, and could keep a slab of dropped headers in use."""
     limit, topics = 64 * MEBIBYTE, [f"room/{number}" for number in range(64)]
     # Block sizes from different size classes, and how many such blocks fit in a slab.
     classes, rows = {112: 256, 96: 128, 192: 64, 224: 128, 296: 64}, range(250)
-    monkeypatch.setenv("ROOST_LOOPS", "1")
-    cluster = Cluster(2)
+    cluster = Cluster(2, *auth_flags(tmp_path, "loops: 1\n"), token=ROOT)
     large, small = cluster.nodes
-    large.flags += ["--limits-memory-bytes", str(16 * limit)]
+    # With this much memory, the node lets the writer make all its changes without a suspension.
+    large.flags += ["--limits-memory-bytes", str(64 * limit)]
     small.flags += ["--limits-memory-bytes", str(limit)]
 
     def write_row(size, number, *others):
@@ -116,12 +117,12 @@ def test_writes_between_messages_do_not_fragment_a_full_node(monkeypatch):
         return request("publish", "table", key=f"{size}-{number}", message=1, readers=readers, ack="replicated")
 
     def write(requests):
-        with closing(Wire(large)) as wire:
+        with closing(Wire(large, token=ROOT)) as wire:
             for start in range(0, len(requests), 4):
                 perform(wire, requests[start : start + 4])
         cluster.await_equal_vectors()
 
-    with cluster, live(large) as client, live(small) as subscriber:
+    with cluster, live(large, ROOT) as client, live(small, ROOT) as subscriber:
         client.create("table", kind="table")
         for topic in topics:
             client.create(topic, durability="memory")
@@ -129,7 +130,7 @@ def test_writes_between_messages_do_not_fragment_a_full_node(monkeypatch):
         for topic in topics[:4]:  # a node that is short of memory does not enlarge its history
             client.publish(topic, block("", 900_000))
         write([write_row(size, row, "x") for size in classes for row in rows])
-        assert "a node is short of memory" in fill(large, None, "create-topic", {"topicName": "%0220d"})
+        assert "a node is short of memory" in fill(large, EVE, "create-topic", {"topicName": "%0220d"})
         usage = []
         for size, blocks in classes.items():
             headers = {block(name, size - 48): block("", size - 33) for name in range(blocks // 2 - 1)}

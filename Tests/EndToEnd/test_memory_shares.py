@@ -179,6 +179,17 @@ def test_one_user_cannot_fill_the_index_for_everybody(node):
         ada.publish("ada", "others have room")
 
 
+def end_shortage(peer, full_node):
+    """Kills the node that is short of memory, and waits until its peer has ended the limits."""
+
+    def has_ended():
+        log = peer.log.read_text()
+        return log.rfind("no other node reports a shortage") > log.rfind("another node is above")
+
+    full_node.kill()
+    eventually("the shortage ends with the node", has_ended)
+
+
 def test_a_full_node_makes_its_peers_limit_their_clients(tmp_path):
     """The second node has less memory than the first. A fragmented heap has the same effect."""
     cluster = Cluster(2, *auth_flags(tmp_path, "loops: 1\n"), token=ROOT)
@@ -203,9 +214,31 @@ def test_a_full_node_makes_its_peers_limit_their_clients(tmp_path):
         ada.create("ada")
         ada.subscribe("ada/+")
         ada.publish("ada", "others have room")
-        small.kill()
-        eventually("the limits end with the node", lambda: accepts(eve, topics[0]))
+        end_shortage(large, small)
+        eventually("the index has room again", lambda: accepts(eve, topics[0]))
         eve.publish("table", 1, key="new")
+
+
+def test_a_node_far_above_its_limit_has_the_busiest_user_suspended(tmp_path):
+    """The first node has so much memory that its allowances cannot protect the second."""
+    cluster = Cluster(2, *auth_flags(tmp_path, "loops: 1\n"), token=ROOT)
+    large, small = cluster.nodes
+    large.flags += ["--limits-memory-bytes", str(16_384 * MEBIBYTE)]
+    small.flags += ["--limits-memory-bytes", str(48 * MEBIBYTE)]
+    with cluster, live(large, EVE) as eve, live(large, ADA) as ada:
+        for client, table in ((eve, "eve"), (ada, "ada")):
+            client.create(table, kind="table")
+            client.publish(table, 1, key="old")
+        assert "the busiest users" in fill(large, EVE, "create-topic", {"topicName": "%0220d"})
+        eventually("the node names the user", lambda: "user=eve" in large.log.read_text())
+        with pytest.raises(Refused, match="the busiest users"):
+            eve.publish("eve", 2, key="new")
+        eve.publish("eve", "an update is not a change", key="old")
+        eve.ask("destroy-topic", topicName="%0220d" % 0)
+        ada.publish("ada", "others can make changes", key="new")
+
+        end_shortage(large, small)
+        eve.publish("eve", 2, key="new")
 
 
 @pytest.mark.parametrize("node", [3 * MEMORY], indirect=True)

@@ -134,6 +134,11 @@ extension Refusal {
         "a node is short of memory, and the allowance for new data is used up until it recovers: restart that node, "
             + "delete data, or give the nodes more memory (limits.memory-bytes)")
 
+    /// The answer to a change by a suspended user. See ``Ledger/admitChanges(_:by:)``.
+    package static let userSuspended = Refusal.unavailable(
+        "a node is short of memory, and the busiest users cannot make this change until it recovers: "
+            + "restart that node, delete topics, or give the nodes more memory (limits.memory-bytes)")
+
     /// Whether this refusal is due to a brief overload. If so, a retry of the subscription is likely to succeed soon.
     /// Other causes of `unavailable`, such as too many topics or a full disk, can last until an operator steps in.
     package var isBriefOverload: Bool {

@@ -120,6 +120,19 @@ extension Shard {
         }
     }
 
+    /// Counts the changes that a command makes on other nodes, and refuses it if its user is suspended. Topics, rows,
+    /// subscriptions and consumers are counted where they are stored.
+    private func suspensionRefusal(of command: Command, _ sessionIndex: SessionIndex) -> Refusal? {
+        let count: Int
+        switch command {
+        case .setPresence, .typing(_, true, _): count = 1
+        // An open request waits on the responder's node. Small ones take little memory there.
+        case .request(let ask): count = ask.payload.count / (16 << 10)
+        default: return nil
+        }
+        return count == 0 || context.admitChanges(count, of: sessionIndex) ? nil : .userSuspended
+    }
+
     /// Performs only commands that finish something. Refusing those would repeat deliveries or publish a will.
     private func performAfterEviction(_ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         switch request.command {
@@ -137,7 +150,7 @@ extension Shard {
         let connection = context.sessions[sessionIndex].connection
         let reference = request.reference
         if let refusal = authorizer.admit(request.command, sessionIndex, at: turn.now)
-            ?? fenceRefusal(of: request.command)
+            ?? fenceRefusal(of: request.command) ?? suspensionRefusal(of: request.command, sessionIndex)
         {
             for _ in 0..<request.command.replyCount { turn.refuse(refusal, connection, reference) }
             return

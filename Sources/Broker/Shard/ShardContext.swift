@@ -259,6 +259,7 @@ extension ShardContext {
     /// if the subscriptions must be refused.
     func admitAnnouncements(_ count: @autoclosure () -> Int, of sessionIndex: SessionIndex) -> Bool {
         guard let shortage = ledger.peerShortage, case let count = count(), count > 0 else { return true }
+        guard admitChanges(count, of: sessionIndex) else { return false }
         let entries = announcementCounter.map { $0.announcementCounts(of: "").total + $0.countedTopicCount } ?? 0
         return announcementAllowance.admit(
             count, from: account(of: sessionIndex), total: entries + subscriptions.interestCount, shortage: shortage,
@@ -272,6 +273,12 @@ extension ShardContext {
         guard let shortage = ledger.peerShortage else { return true }
         return presenceUpdateAllowance.admit(
             1, from: account(of: sessionIndex), total: total, shortage: shortage, nodes: ledger.memberCount)
+    }
+
+    /// Counts a session's changes, if a node is short of memory. See ``Ledger/admitChanges(_:by:)``.
+    func admitChanges(_ count: Int, of sessionIndex: SessionIndex) -> Bool {
+        ledger.admitChanges(
+            count, by: ForeignUser.name(of: sessions[sessionIndex].principal) ?? account(of: sessionIndex))
     }
 
     /// Whom a session's requests count against. Anonymous clients count by address. No token has a user name that

@@ -9,23 +9,25 @@ struct MemoryReports {
     /// short ones that would each give the clients a new allowance.
     private static let lifetime: Duration = .seconds(5)
 
-    private var expiries: [NodeID: MonotonicTime] = [:]
+    private var reports: [NodeID: (severity: ShortageSeverity, expiry: MonotonicTime)] = [:]
 
     /// When the next report expires.
-    var nextDeadline: MonotonicTime { expiries.values.min() ?? .distantFuture }
+    var nextDeadline: MonotonicTime { reports.values.lazy.map(\.expiry).min() ?? .distantFuture }
 
-    mutating func received(from peer: NodeID, in turn: inout ReplicationTurn) {
-        if expiries.updateValue(turn.now + Self.lifetime, forKey: peer) == nil { announce(in: &turn) }
+    mutating func received(_ severity: ShortageSeverity, from peer: NodeID, in turn: inout ReplicationTurn) {
+        let earlier = reports.updateValue((severity, turn.now + Self.lifetime), forKey: peer)
+        if earlier?.severity != severity { announce(in: &turn) }
     }
 
     mutating func expire(in turn: inout ReplicationTurn) {
         let now = turn.now
-        guard expiries.values.contains(where: { $0 <= now }) else { return }
-        expiries = expiries.filter { $0.value > now }
+        guard nextDeadline <= now else { return }
+        reports = reports.filter { $0.value.expiry > now }
         announce(in: &turn)
     }
 
     private func announce(in turn: inout ReplicationTurn) {
-        turn.effects.append(.peersShortOfMemory(expiries.keys.sorted()))
+        let severity: ShortageSeverity = reports.values.map(\.severity).max() ?? .low
+        turn.effects.append(.peersShortOfMemory(reports.keys.sorted(), severity))
     }
 }

@@ -20,6 +20,9 @@ package protocol ReplicaLedger: AnyObject {
     /// Whether this node is above its memory limit, and closing connections has not helped.
     var isShortOfMemory: Bool { get }
 
+    /// How severe this node's shortage of memory is.
+    var shortageSeverity: ShortageSeverity { get }
+
     /// Skips a range of records that no longer exist. Returns false if this node still lacks records that come before
     /// the range.
     func skip(_ run: AbsentRange) -> Bool
@@ -62,6 +65,9 @@ extension ReplicaLedger {
 
     /// By default, a node has no memory limit.
     package var isShortOfMemory: Bool { false }
+
+    /// By default, a node has no memory limit.
+    package var shortageSeverity: ShortageSeverity { .low }
 
     /// Reads the members from `registry`. A type that shares its registry with other threads must provide its own
     /// implementation.

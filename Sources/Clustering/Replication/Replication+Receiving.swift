@@ -190,7 +190,7 @@ extension Replication {
         case .repair(let run): lanes[index].reads.repair(run)
         case .repaired(let run): repairs.answered(run, by: peer)
         case .clock(let time): turn.ledger.learn(time, of: peer)
-        case .shortOfMemory: memoryReports.received(from: peer, in: &turn)
+        case .shortOfMemory(let severity): memoryReports.received(severity, from: peer, in: &turn)
         case .deferSync: break  // `applyItems` has already applied this flag to the frame's records.
         }
     }

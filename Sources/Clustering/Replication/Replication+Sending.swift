@@ -40,7 +40,8 @@ extension Replication {
             && lanes[index].told.markClockSentIfDue(after: settings.clockInterval, at: turn.now)
         if isClockDue { sendUnsequenced([.clock(turn.ledger.wall)], on: index, in: &turn) }
         if turn.ledger.isShortOfMemory, lanes[index].version >= WireVersions.memoryShortages {
-            sendUnsequenced([.shortOfMemory], on: index, in: &turn)
+            let severity = lanes[index].version >= WireVersions.shortageSeverities ? turn.ledger.shortageSeverity : .low
+            sendUnsequenced([.shortOfMemory(severity)], on: index, in: &turn)
         }
         let pulse = LaneItem.pulse(
             digest: digest, interest: lanes[index].interest.version, presence: presence.version(of: lanes[index].peer))

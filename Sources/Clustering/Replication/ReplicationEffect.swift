@@ -31,8 +31,9 @@ package enum ReplicationEffect: Sendable {
     case laneDown(NodeID)
     /// The connection to a peer works again after it was reported as down.
     case laneUp(NodeID)
-    /// The list of the peers that are short of memory has changed. Unless it is empty, limit what clients add.
-    case peersShortOfMemory([NodeID])
+    /// The list of the peers that are short of memory, or their highest severity, has changed. Unless the list is
+    /// empty, limit what clients add.
+    case peersShortOfMemory([NodeID], ShortageSeverity)
     /// The peer's version of the wire format is too old for the next item. This node stops sending records to the peer
     /// until the peer is upgraded.
     case outdated(NodeID, version: UInt8)

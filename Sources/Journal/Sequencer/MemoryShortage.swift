@@ -1,7 +1,11 @@
 import Model
 
-/// Knows which nodes are short of memory, and decides how much each user may still add. See ``GrowthAllowances``.
+/// Knows which nodes are short of memory, and decides how much each user may still add. See ``GrowthAllowances`` and
+/// ``Suspensions``.
 struct MemoryShortage: Sendable {
+    /// The memory that one change can keep in use, in bytes: about four pages.
+    private static let bytesPerChange = 16 << 10
+
     /// How short of memory this node is.
     var pressure = MemoryPressure.normal { didSet { renewAllowancesIfOver() } }
     /// Whether this node reports a shortage to its peers. Its pressure can still be normal, as long as it finds
@@ -11,11 +15,13 @@ struct MemoryShortage: Sendable {
     var isOnPeer = false { didSet { renewAllowancesIfOver() } }
     private var allowances: GrowthAllowances
     private var firstUses: FirstUses
+    private var suspensions: Suspensions
 
     /// - Parameter allowanceBytes: see ``SequencerSettings/allowanceBytes``.
     init(allowanceBytes: Int) {
         allowances = GrowthAllowances(bytes: allowanceBytes)
         firstUses = FirstUses(bytes: allowanceBytes)
+        suspensions = Suspensions(freeChanges: allowanceBytes / Self.bytesPerChange)
     }
 
     /// Whether this node reports a shortage or is under memory pressure.
@@ -28,7 +34,20 @@ struct MemoryShortage: Sendable {
         guard !isOnAnyNode else { return }
         allowances.reset()
         firstUses.reset()
+        suspensions.reset()
     }
+
+    /// Sets the highest severity of all nodes. It is ignored while no node is short of memory.
+    mutating func setSeverity(_ severity: ShortageSeverity, nodes: Int) {
+        if isOnAnyNode { suspensions.setSeverity(severity, nodes: nodes) }
+    }
+
+    /// Counts a user's changes, if a node is short of memory. Returns false if the user is suspended.
+    mutating func admitChanges(_ count: Int, by user: String, nodes: Int) -> Bool {
+        !isOnAnyNode || suspensions.admit(count, by: user, nodes: nodes)
+    }
+
+    mutating func drainSuspendedUsers() -> [String] { suspensions.drainNewUsers() }
 
     /// Whether a user may store more data. See ``GrowthAllowances/allows(_:nodes:isEssential:)``.
     func allowsGrowth(by user: String, nodes: Int, isEssential: Bool = false) -> Bool {
@@ -59,6 +78,7 @@ struct MemoryShortage: Sendable {
         if refusal == nil, !allows(isEssential: false) { refusal = .allowanceUsedUp }
         return RowHeads.Shortage(
             refusalOfNewRows: refusal, allowsNewReaders: allows(isEssential: true),
-            allowsFirstReaders: !draft.isOfClient || allowsFirstUse(.readers(writer: draft.user), nodes: nodes))
+            allowsFirstReaders: !draft.isOfClient || allowsFirstUse(.readers(writer: draft.user), nodes: nodes),
+            isSuspended: draft.isOfClient && suspensions.contains(draft.user, nodes: nodes))
     }
 }

@@ -40,6 +40,8 @@ struct RowHeads: Sendable {
         var rewrittenWeight = 0
         /// Whether the write makes a public row private.
         var addsFirstReaders = false
+        /// Whether the write adds a row or changes its readers. Only set during a shortage. See ``Suspensions``.
+        var isStructural = false
     }
 
     /// What a write may add while a node is short of memory.
@@ -50,6 +52,8 @@ struct RowHeads: Sendable {
         let allowsNewReaders: Bool
         /// Whether a write may make a public row private.
         let allowsFirstReaders: Bool
+        /// Whether the writer may neither add a row nor change its readers.
+        let isSuspended: Bool
     }
 
     /// Checks the publisher's rights and creates the next version of a row.
@@ -97,6 +101,8 @@ struct RowHeads: Sendable {
         }
         guard fits(version) else { return .failure(noRoom) }
         var change = Change(version: version, event: event)
+        change.isStructural = shortage != nil && (known == nil || version.readers != known?.readers)
+        if change.isStructural, shortage?.isSuspended == true { return .failure(.userSuspended) }
         change.addsFirstReaders = version.readers != nil && known?.isDeleted == false && known?.readers == nil
         if change.addsFirstReaders, shortage?.allowsFirstReaders == false { return .failure(.allowanceUsedUp) }
         // Removing readers needs no more memory, so it needs no allowance.

@@ -113,6 +113,20 @@ package struct Sequencer: Sendable {
         shortage.charge(bytes, to: user, nodes: nodeCount, isRefundable: true)
     }
 
+    /// Sets how severe the worst shortage of memory in the cluster is. See ``Suspensions``.
+    package mutating func setShortageSeverity(_ severity: ShortageSeverity) {
+        shortage.setSeverity(severity, nodes: nodeCount)
+    }
+
+    /// Counts changes that do not pass through the sequencer, if a node is short of memory. Returns false if the user
+    /// is suspended. See ``Suspensions``.
+    package mutating func admitChanges(_ count: Int, by user: String) -> Bool {
+        shortage.admitChanges(count, by: user, nodes: nodeCount)
+    }
+
+    /// Returns the users who have been suspended since the last call.
+    package mutating func drainSuspendedUsers() -> [String] { shortage.drainSuspendedUsers() }
+
     private var nodeCount: Int { registry.members.count }
 
     /// The number of message ids that are remembered to recognize duplicates.
@@ -267,6 +281,8 @@ package struct Sequencer: Sendable {
         if shortage.isOnAnyNode, let change, draft.isOfClient {
             let weight = max(rows.count - rowsBefore, change.rewrittenWeight)
             shortage.charge(weight * GrowthAllowances.rowBytes, to: draft.user, nodes: nodeCount)
+            // If this change suspends the user, the next one is refused.
+            if change.isStructural { _ = admitChanges(1, by: draft.user) }
             if change.addsFirstReaders { shortage.countFirstUse(.readers(writer: draft.user)) }
         }
         if addsPartition { shortage.countFirstUse(.partition(writer: draft.user)) }
@@ -372,6 +388,7 @@ package struct Sequencer: Sendable {
                 return .failure(.tooManyDeletions)
             }
             guard allowsGrowth(by: owner) else { return .failure(.allowanceUsedUp) }
+            guard admitChanges(1, by: owner) else { return .failure(.userSuspended) }
             shortage.charge(GrowthAllowances.topicBytes, to: owner, nodes: nodeCount)
         }
         if let source, registry.topic(source.name)?.generation != source.generation { return .failure(.topicUnknown) }

@@ -26,6 +26,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case shortOfMemory
     /// A node is short of memory, and the user may add no more stored data (``GrowthAllowances``).
     case allowanceUsedUp
+    /// A node is far above its memory limit, and the user may make no changes (``Suspensions``).
+    case userSuspended
     /// The node has no memory for any new message (``MemoryPressure/critical``).
     case outOfMemory
     /// The log's index has no memory for another message of this topic.

@@ -21,6 +21,7 @@
 /// - Version 15: a node that confirms a private mask reports the topic changes that it holds from all origins.
 /// - Version 16: a node with a full disk gets deletions of topics ahead of the records that it cannot accept.
 /// - Version 17: a node tells its peers that it is short of memory.
+/// - Version 18: a node reports how severe its shortage of memory is.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -28,7 +29,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...17)
+    package static let spoken = WireVersions(2...18)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -82,6 +83,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let earlyDeletions: UInt8 = 16
     /// The first version in which a node tells its peers that it is short of memory.
     package static let memoryShortages: UInt8 = 17
+    /// The first version in which a node reports how severe its shortage of memory is.
+    package static let shortageSeverities: UInt8 = 18
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

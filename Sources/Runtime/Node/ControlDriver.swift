@@ -32,8 +32,8 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
     /// Reports the oldest wire format version among the live members of the cluster.
     func reportLowestWireVersion(_ version: UInt8)
-    /// Reports whether any peer is short of memory.
-    func reportPeerShortOfMemory(_ isShort: Bool)
+    /// Reports the worst shortage of memory among the peers; nil if there is none.
+    func reportPeerShortage(_ severity: ShortageSeverity?)
     /// Reports that another running process uses this node's id.
     func reportConflict()
     /// Reports that an operator removed this node from the cluster.
@@ -559,9 +559,9 @@ package final class ControlDriver: Sendable {
                 let name = core.plane.membership.member(peer)?.name ?? "unknown"
                 core.logger.notice(
                     "messages are exchanged with the member again", metadata: ["peer": "\(peer)", "name": "\(name)"])
-            case .replication(.peersShortOfMemory(let peers)):
-                host.reportPeerShortOfMemory(!peers.isEmpty)
-                reportShortOfMemory(peers, core)
+            case .replication(.peersShortOfMemory(let peers, let severity)):
+                host.reportPeerShortage(peers.isEmpty ? nil : severity)
+                reportShortOfMemory(peers, severity, core)
             case .replication(.outdated(let peer, let version)):
                 core.logger.error(
                     "a peer is too old to read the next record: replication to it has stopped until it is upgraded",
@@ -575,7 +575,7 @@ package final class ControlDriver: Sendable {
         if !frames.isEmpty { host.bus.send(frames) }
     }
 
-    private func reportShortOfMemory(_ peers: [NodeID], _ core: Core) {
+    private func reportShortOfMemory(_ peers: [NodeID], _ severity: ShortageSeverity, _ core: Core) {
         guard !peers.isEmpty else { return core.logger.notice("no other node reports a shortage of memory") }
         let names: [String] = peers.map { core.plane.membership.member($0)?.name ?? $0.description }
         core.logger.warning(
@@ -583,7 +583,7 @@ package final class ControlDriver: Sendable {
             another node is above limits.memory-bytes: this node limits what each user adds; delete data, give the \
             nodes more memory, or restart that node if it uses much more than the others
             """,
-            metadata: ["names": "\(names.joined(separator: ","))"])
+            metadata: ["names": "\(names.joined(separator: ","))", "severity": "\(severity)"])
     }
 
     private func refused(_ bytes: Int, for peer: NodeID, _ core: Core) {

@@ -37,7 +37,7 @@ extension Engine: ControlPlaneHost {
         ledger.lowestWireVersion.store(version, ordering: .relaxed)
     }
 
-    package func reportPeerShortOfMemory(_ isShort: Bool) { ledger.setPeerShortOfMemory(isShort) }
+    package func reportPeerShortage(_ severity: ShortageSeverity?) { ledger.setPeerShortage(severity) }
 
     package func reportConflict() {
         notify(

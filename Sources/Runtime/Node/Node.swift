@@ -139,9 +139,10 @@ package enum Node {
             memoryGuard = configuration.limits.memoryBytes.map { [ports = front.ports, engine] limit in
                 MemoryGuard(
                     limit: limit, ports: ports, logger: logger, defragment: { engine.defragment() },
-                    setShortage: { isShort in
-                        engine.ledger.setShortOfMemory(isShort)
-                        for port in ports { port.setShortOfMemory(isShort) }
+                    drainSuspendedUsers: { engine.ledger.drainSuspendedUsers() },
+                    setShortage: { severity in
+                        engine.ledger.setShortage(severity)
+                        for port in ports { port.setShortOfMemory(severity != nil) }
                     },
                     setPressure: { engine.ledger.setMemoryPressure($0) })
             }

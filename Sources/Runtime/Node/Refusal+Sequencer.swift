@@ -44,6 +44,7 @@ extension Refusal {
                 "the nodes have no memory to store more messages in topic \"\(topic)\": shorten the retention of "
                     + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
         case .allowanceUsedUp: self = .allowanceUsedUp
+        case .userSuspended: self = .userSuspended
         case .diskShareUsedUp: self = .diskShareUsedUp
         case .outOfMemory:
             self = .unavailable(

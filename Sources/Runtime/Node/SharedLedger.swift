@@ -89,6 +89,7 @@ package final class SharedLedger: Sendable {
         var closed: String?
         /// How many periods there have been in which peers were short of memory.
         var peerShortageCount: UInt64 = 0
+        var severities = (own: ShortageSeverity.low, ofPeers: ShortageSeverity.low)
     }
 
     /// - Parameters:
@@ -138,25 +139,42 @@ package final class SharedLedger: Sendable {
     /// Sets which writes this node refuses to save memory.
     func setMemoryPressure(_ pressure: MemoryPressure) { state.withLock { $0.sequencer.memoryPressure = pressure } }
 
-    /// Sets whether this node is short of memory. If so, it tells its peers, and limits what its own clients add.
-    func setShortOfMemory(_ isShort: Bool) {
+    /// Sets how short of memory this node is; nil if it has enough. In a shortage, the node tells its peers, and limits
+    /// what its own clients add.
+    func setShortage(_ severity: ShortageSeverity?) {
         state.withLock { state in
-            state.sequencer.isShortOfMemory = isShort
-            state.mailboxes.isShortOfMemory = isShort
+            state.sequencer.isShortOfMemory = severity != nil
+            state.mailboxes.isShortOfMemory = severity != nil
+            state.severities.own = severity ?? .low
             noteSize(of: state.mailboxes)
+            state.sequencer.setShortageSeverity(max(state.severities.own, state.severities.ofPeers))
         }
-        isShortOfMemory.store(isShort, ordering: .relaxed)
+        isShortOfMemory.store(severity != nil, ordering: .relaxed)
     }
 
-    /// Sets whether another node is short of memory. If so, this node limits what its clients add.
-    func setPeerShortOfMemory(_ isShort: Bool) {
+    /// Sets the worst shortage of memory among the other nodes; nil if there is none. In a shortage, this node limits
+    /// what its clients add.
+    func setPeerShortage(_ severity: ShortageSeverity?) {
+        let isShort = severity != nil
         state.withLock { state in
-            guard isShort != state.sequencer.isPeerShortOfMemory else { return }
+            if isShort, !state.sequencer.isPeerShortOfMemory { state.peerShortageCount += 1 }
             state.sequencer.isPeerShortOfMemory = isShort
-            if isShort { state.peerShortageCount += 1 }
+            state.severities.ofPeers = severity ?? .low
             peerShortageNumber.store(isShort ? state.peerShortageCount : 0, ordering: .relaxed)
+            state.sequencer.setShortageSeverity(max(state.severities.own, state.severities.ofPeers))
         }
     }
+
+    /// See ``ReplicaLedger/shortageSeverity``.
+    var shortageSeverity: ShortageSeverity { state.withLock { $0.severities.own } }
+
+    /// See ``Ledger/admitChanges(_:by:)``.
+    func admitChanges(_ count: Int, by user: String) -> Bool {
+        !isAnyNodeShortOfMemory || state.withLock { $0.sequencer.admitChanges(count, by: user) }
+    }
+
+    /// Returns the users who have been suspended since the last call.
+    func drainSuspendedUsers() -> [String] { state.withLock { $0.sequencer.drainSuspendedUsers() } }
 
     /// See ``Ledger/peerShortage``.
     var peerShortage: UInt64? {
@@ -500,6 +518,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func chargeGrowth(_ bytes: Int, to user: String) { shared.chargeGrowth(bytes, to: user) }
 
+    package func admitChanges(_ count: Int, by user: String) -> Bool { shared.admitChanges(count, by: user) }
+
     package var isMailboxFilling: Bool { shared.isMailboxFilling(loop) }
 
     package func setWildcardCount(_ count: Int) { shared.setWildcardCount(count, of: loop) }
@@ -565,6 +585,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package var hasRoom: Bool { !shared.isFullForPeers.load(ordering: .relaxed) }
 
     package var isShortOfMemory: Bool { shared.isShortOfMemory.load(ordering: .relaxed) }
+
+    package var shortageSeverity: ShortageSeverity { shared.shortageSeverity }
 
     package func skip(_ run: AbsentRange) -> Bool {
         guard shared.sequence(from: nil, { sequencer, _ in sequencer.skip(run) }) else { return false }

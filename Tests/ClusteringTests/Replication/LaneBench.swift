@@ -8,6 +8,7 @@ final class BenchLedger: ReplicaLedger {
     var batch: [Sequenced] = []
     var hasRoom = true
     var isShortOfMemory = false
+    var shortageSeverity = ShortageSeverity.low
     /// How often `highWatermark(of:)` was called.
     private(set) var lookups = 0
     /// How many names were passed to `highWatermarks(of:)`.
@@ -90,6 +91,7 @@ struct LaneEnd {
     var outages: [String] = []
     /// Each reported list of the peers that are short of memory.
     var shortages: [[NodeID]] = []
+    var severities: [ShortageSeverity] = []
 
     var id: NodeID { ledger.origin.node }
 
@@ -132,7 +134,9 @@ struct LaneEnd {
             case .reconnect: cycles += 1
             case .laneDown: outages.append("down")
             case .laneUp: outages.append("up")
-            case .peersShortOfMemory(let peers): shortages.append(peers)
+            case .peersShortOfMemory(let peers, let severity):
+                shortages.append(peers)
+                severities.append(severity)
             case .readRing, .malformed: break
             }
         }

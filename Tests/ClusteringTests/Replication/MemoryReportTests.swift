@@ -55,6 +55,19 @@ struct MemoryReportTests {
         #expect(bench.left.shortages == [[bench.right.id]])
     }
 
+    @Test("reports each change of the severity, if the peer can read it", arguments: [17, 18] as [UInt8])
+    mutating func severity(version: UInt8) {
+        var bench = LaneBench(rightVersions: WireVersions(2...version))
+        bench.left.ledger.isShortOfMemory = true
+        let series: [ShortageSeverity] = [.low, .medium, .extreme, .high, .low]
+        for severity in series {
+            bench.left.ledger.shortageSeverity = severity
+            run(&bench, seconds: 1)
+        }
+        #expect(bench.right.severities == (version == 18 ? series : [.low]))
+        #expect(bench.right.replication.counters.framesMalformed == 0)
+    }
+
     @Test("does not tell a peer that is too old to read the report")
     mutating func oldPeer() {
         var bench = LaneBench(rightVersions: WireVersions(2...16))

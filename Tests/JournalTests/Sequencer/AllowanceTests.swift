@@ -65,6 +65,40 @@ struct AllowanceTests {
         #expect(refusals == [.allowanceUsedUp, nil])
     }
 
+    @Test("refuses new topics, rows and readers of a suspended user, but not updates and deletions")
+    mutating func suspension() throws {
+        for key in ["k", "deleted"] { _ = try write(key: key, readers: ["ada", "bob"]) }
+        sequencer.setShortageSeverity(.medium)
+        let refused = [try create("new", owner: "eve"), try write(key: "new", by: "eve"), try write(readers: ["ada"])]
+        #expect(refused == [.userSuspended, .userSuspended, .userSuspended])
+        let accepted = [
+            try write(readers: ["ada", "bob"]), try write(key: "deleted", readers: nil, payload: "null"),
+            try write(key: "new", by: "ada"),
+        ]
+        #expect(accepted == [nil, nil, nil])
+        sequencer.isPeerShortOfMemory = false
+        let afterShortage = try write(readers: ["ada"])
+        #expect(afterShortage == nil)
+    }
+
+    @Test("does not suspend a user who only updates rows")
+    mutating func updates() throws {
+        for _ in 0..<100 { _ = try write(readers: ["ada"]) }
+        sequencer.setShortageSeverity(.medium)
+        let suspended = sequencer.drainSuspendedUsers()
+        #expect(suspended.isEmpty)
+    }
+
+    @Test("does not make a row public after a suspension has refused its readers")
+    mutating func suspendedReaders() throws {
+        for key in ["a", "b"] { _ = try write(key: key, by: "eve") }
+        sequencer.setShortageSeverity(.medium)
+        let first = try write(readers: ["ada"])
+        sequencer.setShortageSeverity(.low)
+        let second = try write(readers: nil)
+        #expect(first == .userSuspended && second == .readersWereRefused)
+    }
+
     @Test("limits its clients in its own shortage too, even while it still finds connections to close")
     mutating func ownShortage() throws {
         (sequencer.isPeerShortOfMemory, sequencer.isShortOfMemory) = (false, true)

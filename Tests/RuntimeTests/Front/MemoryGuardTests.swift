@@ -72,7 +72,7 @@ struct MemoryGuardTests {
             for (percent, expected) in [(110, MemoryPressure.high), (120, .critical), (118, .high), (99, .normal)] {
                 memory.set(used: Self.limit * percent / 100)
                 try await waitUntil { memory.pressure.withLock { $0 } == expected }
-                try await waitUntil { memory.isShort.withLock { $0 } == (expected != .normal) }
+                try await waitUntil { memory.shortage.withLock { $0 != nil } == (expected != .normal) }
             }
             #expect(ContinuousClock.now - start >= .seconds(5), "a short dip must not end the shortage")
         }
@@ -86,8 +86,21 @@ struct MemoryGuardTests {
             let memory = FakeMemory(used: Self.limit * 105 / 100)
             let memoryGuard = startGuard(of: fixture, measuring: memory)
             defer { memoryGuard.stop() }
-            try await waitUntil { memory.isShort.withLock { $0 } }
+            try await waitUntil { memory.shortage.withLock { $0 != nil } }
             #expect(memory.pressure.withLock { $0 } == .normal)
+        }
+    }
+
+    @Test("reports how severe a shortage is")
+    func severity() async throws {
+        try await FrontFixture.run { fixture in
+            let memory = FakeMemory(used: 0)
+            let memoryGuard = startGuard(of: fixture, measuring: memory)
+            defer { memoryGuard.stop() }
+            for (percent, expected) in [(104, ShortageSeverity.low), (106, .medium), (112, .extreme), (109, .high)] {
+                memory.set(used: Self.limit * percent / 100)
+                try await waitUntil { memory.shortage.withLock { $0 } == expected }
+            }
         }
     }
 
@@ -142,7 +155,7 @@ struct MemoryGuardTests {
             limit: Self.limit, ports: fixture.front.ports,
             gauge: MemoryGuard.Gauge(resident: { 2 * Self.limit }, inUse: { memory.measure() }),
             logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() },
-            setShortage: { isShort in memory.isShort.withLock { $0 = isShort } },
+            setShortage: { severity in memory.shortage.withLock { $0 = severity } },
             setPressure: { pressure in memory.pressure.withLock { $0 = pressure } })
     }
 
@@ -189,8 +202,8 @@ struct MemoryGuardTests {
 private final class FakeMemory: Sendable {
     /// The pressure that the guard has reported last.
     let pressure = Mutex(MemoryPressure.normal)
-    /// Whether the guard has asked to tell the peers of a shortage.
-    let isShort = Mutex(false)
+    /// The shortage that the guard has reported last.
+    let shortage = Mutex<ShortageSeverity?>(nil)
     private let state: Mutex<(used: Int, measurements: Int, wasInTask: Bool)>
 
     init(used: Int) { state = Mutex((used, 0, false)) }

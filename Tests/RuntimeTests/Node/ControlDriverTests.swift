@@ -167,7 +167,7 @@ private final class RecordingHost: ControlPlaneHost {
     func reportPresence(_ events: [PresenceEvent]) {}
     func reportPeers(_ peers: LivingPeers) {}
     func reportLowestWireVersion(_ version: UInt8) {}
-    func reportPeerShortOfMemory(_ isShort: Bool) {}
+    func reportPeerShortage(_ severity: ShortageSeverity?) {}
     func reportConflict() {}
     func reportRemoval() {}
 }

@@ -96,6 +96,7 @@ final class LoopLedger: Ledger {
         case .rowLimit(let limit): .unavailable("no more than \(limit) rows")
         case .shortOfMemory, .outOfMemory, .indexFull, .tooManyDeletions: .unavailable("no memory")
         case .allowanceUsedUp: .allowanceUsedUp
+        case .userSuspended: .userSuspended
         case .diskShareUsedUp: .diskShareUsedUp
         }
     }

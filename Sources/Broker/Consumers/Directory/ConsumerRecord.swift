@@ -97,6 +97,29 @@ package struct ConsumerRecord: Sendable {
     /// that every record has.
     var memorySize: Int { snapshot.memorySize + (will?.memorySize ?? 0) + (rights?.encoded.count ?? 0) }
 
+    /// Records of up to this many bytes are too small to fragment the heap much.
+    private static let smallBytes = 512
+
+    /// Whether a node may be unable to reuse the memory of an earlier record for this one, because the allocator puts
+    /// blocks of different sizes into different slabs. Ordinary saves and resumes keep about the same size.
+    func needsOtherBlocks(than earlier: ConsumerRecord) -> Bool {
+        guard max(memorySize, earlier.memorySize) > Self.smallBytes else { return false }
+        if let draft = will?.draft {
+            let old: Draft? = earlier.will?.draft
+            if draft.payload.count != old?.payload.count || draft.metadata?.headers != old?.metadata?.headers {
+                return true
+            }
+        }
+        let sizes = (new: snapshot.memorySize, old: earlier.snapshot.memorySize)
+        return max(sizes.new, sizes.old) > Self.smallBytes && Self.sizeClass(sizes.new) != Self.sizeClass(sizes.old)
+    }
+
+    /// Rounds a size down to its three highest bits. Like jemalloc, this gives four classes for each doubling.
+    private static func sizeClass(_ bytes: Int) -> Int {
+        let shift = max(0, Int.bitWidth - bytes.leadingZeroBitCount - 3)
+        return (bytes >> shift) << shift
+    }
+
     /// Notes that no connection holds the consumer any more.
     mutating func release(at time: WallTime) {
         if status == .held { (status, since) = (.released, time) }

@@ -69,13 +69,17 @@ struct ConsumerTable {
     /// consumers and their total size. A user who is not an admin may use at most half of each limit.
     ///
     /// - Parameter mustSave: whether the consumer would lose a message without this record. If so, the allowances of a
-    ///   shortage do not apply.
+    ///   shortage do not apply, and neither does a suspension.
     func refusal(of record: ConsumerRecord, isAdmin: Bool, mustSave: Bool) -> Refusal? {
         let before = self[record.key]
         if let refusal = limitRefusal(of: record, replacing: before, isAdmin: isAdmin) { return refusal }
         let (oldSize, newSize) = (Self.footprint(of: before), Self.footprint(of: record))
-        let fits = mustSave || newSize <= oldSize || ledger.allowsGrowth(by: record.account, isEssential: oldSize > 0)
-        return fits ? nil : .allowanceUsedUp
+        guard !mustSave, newSize > 0 else { return nil }
+        guard newSize <= oldSize || ledger.allowsGrowth(by: record.account, isEssential: oldSize > 0) else {
+            return .allowanceUsedUp
+        }
+        let isChange = oldSize == 0 || before.map(record.needsOtherBlocks) == true
+        return !isChange || ledger.admitChanges(1, by: record.account) ? nil : .userSuspended
     }
 
     /// The memory that a record counts for in a shortage. An ended record counts for nothing, because it is soon

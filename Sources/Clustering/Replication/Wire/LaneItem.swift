@@ -63,7 +63,7 @@ package enum LaneItem: Sendable {
     /// for them. Always the last item of its frame.
     case deferSync
     /// The sender is above its memory limit. It repeats the item for as long as this lasts.
-    case shortOfMemory
+    case shortOfMemory(ShortageSeverity)
 }
 
 extension LaneItem {
@@ -91,7 +91,8 @@ extension LaneItem {
         case .repair, .repaired: WireVersions.repairs
         case .clock: WireVersions.clocks
         case .deferSync: WireVersions.deferredSyncs
-        case .shortOfMemory: WireVersions.memoryShortages
+        case .shortOfMemory(.low): WireVersions.memoryShortages
+        case .shortOfMemory: WireVersions.shortageSeverities
         default: WireVersions.spoken.lowest
         }
     }

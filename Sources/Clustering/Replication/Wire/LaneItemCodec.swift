@@ -95,7 +95,10 @@ extension LaneItem {
             writer.u8(21)
             writer.varint(UInt64(clamping: time.milliseconds))
         case .deferSync: writer.u8(23)
-        case .shortOfMemory: writer.u8(26)
+        case .shortOfMemory(.low): writer.u8(26)
+        case .shortOfMemory(let severity):
+            writer.u8(27)
+            writer.u8(severity.rawValue)
         }
     }
 
@@ -159,7 +162,12 @@ extension LaneItem {
             return .record(record.with(.message(message.withFormer(former))))
         case 21: return .clock(WallTime(milliseconds: Int64(clamping: try reader.varint())))
         case 23: return .deferSync
-        case 26: return .shortOfMemory
+        case 26: return .shortOfMemory(.low)
+        case 27:
+            guard let severity = ShortageSeverity(rawValue: try reader.u8()), severity != .low else {
+                throw .invalid("severity of a memory shortage")
+            }
+            return .shortOfMemory(severity)
         default: throw .invalid("lane item kind \(kind)")
         }
     }

@@ -50,6 +50,9 @@ struct EvictionRound {
         answers.indices.flatMap { loop in (answers[loop]?.latest ?? []).map { (loop, $0) } }
     }
 
+    /// The sum of the latest estimates, in bytes.
+    var connectionBytes: Int { allEntries.reduce(0) { $0 + $1.candidate.memory.bytes } }
+
     /// See ``EvictionOrder/chooseByCount(among:)``.
     func chooseByCount() -> [Entry] {
         // In a fixed order, a client could shield its costly connections with empty ones.

@@ -49,19 +49,22 @@ package struct MemoryGuard: Sendable {
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
     ///   - defragment: called when much of the heap is unused. It must not block.
-    ///   - setShortage: called with true when closing connections has not brought the node below its limit in time,
-    ///     and with false when it has been below the limit for 5 s.
+    ///   - drainSuspendedUsers: returns the users who have been suspended since the last call. The guard logs them.
+    ///   - setShortage: called when closing connections has not brought the node below its limit in time, and whenever
+    ///     the severity changes. Called with nil when the node has been below the limit for 5 s.
     ///   - setPressure: called whenever the node must refuse more writes, or may accept more.
     package init(
         limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
-        defragment: @escaping @Sendable () -> Void = {}, setShortage: @escaping @Sendable (Bool) -> Void = { _ in },
+        defragment: @escaping @Sendable () -> Void = {},
+        drainSuspendedUsers: @escaping @Sendable () -> [String] = { [] },
+        setShortage: @escaping @Sendable (ShortageSeverity?) -> Void = { _ in },
         setPressure: @escaping @Sendable (MemoryPressure) -> Void
     ) {
         thread = LinkThread(name: "roost-memory") { [mailbox] in
             var watch = MemoryWatch(
                 limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge, logger: logger,
                 setShortage: setShortage, setPressure: setPressure)
-            watch.run(defragment: defragment)
+            watch.run(defragment: defragment, drainSuspendedUsers: drainSuspendedUsers)
         }
     }
 
@@ -100,7 +103,7 @@ private struct MemoryWatch {
     private let limit: Int
     private let gauge: MemoryGuard.Gauge
     private let logger: Logger
-    private let setShortage: (Bool) -> Void
+    private let setShortage: (ShortageSeverity?) -> Void
     private let setPressure: (MemoryPressure) -> Void
     private var loops: LoopSurvey
     private var emergency: MemoryEmergency
@@ -124,13 +127,15 @@ private struct MemoryWatch {
     private var aboveLimitSince: MonotonicTime?
     /// When the shortage ends, unless the memory use is above the limit again before then.
     private var shortageEnd = MonotonicTime.zero
-    private var isShort = false {
-        didSet { if isShort != oldValue { setShortage(isShort) } }
+    private var severityWatch: SeverityWatch
+    /// How short of memory the node is; nil if it has enough.
+    private var shortage: ShortageSeverity? {
+        didSet { if shortage != oldValue { setShortage(shortage) } }
     }
 
     init(
         limit: Int, loops: LoopSurvey, gauge: MemoryGuard.Gauge, logger: Logger,
-        setShortage: @escaping (Bool) -> Void, setPressure: @escaping (MemoryPressure) -> Void
+        setShortage: @escaping (ShortageSeverity?) -> Void, setPressure: @escaping (MemoryPressure) -> Void
     ) {
         self.limit = limit
         self.loops = loops
@@ -140,10 +145,11 @@ private struct MemoryWatch {
         self.setPressure = setPressure
         emergency = MemoryEmergency(limit: limit)
         lastResort = emergency
+        severityWatch = SeverityWatch(limit: limit)
     }
 
     /// Watches the memory until the guard is stopped.
-    mutating func run(defragment: () -> Void) {
+    mutating func run(defragment: () -> Void, drainSuspendedUsers: () -> [String]) {
         var fragmentation = FragmentationWatch(limit: limit)
         let sockets = SocketEviction(limit: limit, logger: logger) { [loops] count in loops.countEvictions(count) }
         while !loops.isStopped {
@@ -170,6 +176,7 @@ private struct MemoryWatch {
                 // again and again. Sleep at least ten times as long as the call took, to limit its CPU use.
                 if !reduceMemory() { pause = max(pause, (LinkClock.now() - start) * 10) }
             }
+            for user in drainSuspendedUsers() { warnAboutSuspending(user) }
             loops.sleep(for: pause)
         }
     }
@@ -189,7 +196,13 @@ private struct MemoryWatch {
         lastResort = MemoryEmergency(limit: limit)
         pressure = .normal
         aboveLimitSince = nil
-        if LinkClock.now() >= shortageEnd { isShort = false }
+        updateSeverity(used: 0, closable: 0)
+        if LinkClock.now() >= shortageEnd { shortage = nil }
+    }
+
+    private mutating func updateSeverity(used: Int, closable: Int) {
+        severityWatch.record(used: used, closable: closable, at: LinkClock.now())
+        if shortage != nil { shortage = severityWatch.severity }
     }
 
     /// Updates `pressure`, which decides which writes the node refuses. Called while the node is over its memory limit.
@@ -201,7 +214,7 @@ private struct MemoryWatch {
         let since = aboveLimitSince ?? now
         aboveLimitSince = since
         shortageEnd = now + Self.recoveryTime
-        if !mayEvict || now - since >= Self.evictionTime { isShort = true }
+        if !mayEvict || now - since >= Self.evictionTime { shortage = severityWatch.severity }
         criticalSince = used > emergency.criticalLevel ? criticalSince ?? now : nil
         guard let criticalSince else {
             if !mayEvict || pressure == .critical { pressure = .high }
@@ -258,6 +271,7 @@ private struct MemoryWatch {
         if round.isComplete { updateOverestimate(used: used) }
         var chosen = round.choose(used: used, overestimate: overestimate)
         if round.isComplete {
+            updateSeverity(used: used, closable: chosen.isEmpty ? 0 : round.connectionBytes)
             usedAtLastEviction = chosen.isEmpty ? nil : used
             if chosen.isEmpty { updatePressure(used: used, mayEvict: false) }
             if pressure == .critical, lastResort.isReached(at: used) {
@@ -282,6 +296,12 @@ private struct MemoryWatch {
         logger.warning(
             "the node is above limits.memory-bytes: it closes the connections that use the most memory",
             metadata: metadata)
+    }
+
+    private func warnAboutSuspending(_ user: String) {
+        logger.warning(
+            "a node is far above limits.memory-bytes: until it recovers, this node refuses the changes of a busy user",
+            metadata: ["user": user.isEmpty ? "(anonymous)" : "\(user)"])
     }
 
     private mutating func warnAboutRefusing(used: Int) {
