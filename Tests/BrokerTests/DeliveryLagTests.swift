@@ -118,6 +118,26 @@ struct DeliveryLagTests {
         expectPostponed(subscribe(filtered) { bench.open($0, Principal(user: user, roles: ["user"])) })
     }
 
+    @Test("serves a user from the log if a burst is spread over many topics", arguments: [1, 15])
+    func spreadBurst(messagesPerTopic: Int) {
+        let topicCount = 1_500 / messagesPerTopic
+        for number in 0..<topicCount { bench.create("many/\(number)") }
+        let clients = (0..<20).map { bench.open($0, eve) }
+        for client in clients { bench.send(.follow("many/+", conditions: [.event("new-message")]), from: client) }
+        bench.wait(.seconds(1))
+        bench.runUntilIdle()
+        for client in clients { _ = bench.lines(client) }
+        for number in 0..<1_500 { bench.publish("many/\(number % topicCount)", "\(number)") }
+        deliverBacklog()
+        let early = clients.map(received)
+        #expect(early.allSatisfy { $0.count < 200 })
+        for _ in 0..<100 {
+            bench.wait(.milliseconds(10))
+            bench.runUntilIdle()
+        }
+        #expect(zip(early, clients).allSatisfy { ($0 + received($1)).sorted() == Array(0..<1_500) })
+    }
+
     @Test("serves the many subscriptions of one connection from the log")
     func branches() {
         let connection = bench.open(99, eve)
@@ -224,12 +244,12 @@ struct DeliveryLagTests {
         #expect(clients.allSatisfy { received($0).sorted() == Array(0..<4_000) })
     }
 
-    @Test("keeps subscribers live if each topic has only a few messages")
+    @Test("keeps subscribers live if each topic has only a few messages, and the overload is short")
     func manyTopics() {
         let clients = subscribeToTopics(count: 100)
-        for number in 0..<1_000 { bench.publish("a/\(number % 100)", "\(number)") }
+        for number in 0..<110 { bench.publish("a/\(number % 100)", "\(number)") }
         deliverBacklog()
-        #expect(clients.allSatisfy { received($0) == Array(0..<1_000) })
+        #expect(clients.allSatisfy { received($0) == Array(0..<110) })
     }
 
     @Test("gives the connections of one user more time than one connection with many subscriptions")

@@ -288,18 +288,42 @@ package final class CatchUp {
     ///
     /// - Parameter sequence: the subscribers start to catch up once the loop has delivered this record. If they started
     ///   at once, they could be back on live delivery before the topic's next message, and no work would be saved.
+    /// - Returns: the postponed sessions.
     func postponeIndividualFeeds(
         of topic: TopicIndex, _ postponement: Postponement, judgingBy item: Sequenced, until sequence: UInt64,
         _ turn: inout Turn
-    ) {
-        guard let message = item.record.message else { return }
-        let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
-        let indexes = connections.compactMap { context.sessions.index(of: $0) }
+    ) -> [SessionIndex] {
+        guard let message = item.record.message else { return [] }
         var selected = SelectedMessage(message)
-        let chosen = postponement.select(from: indexes, in: context.sessions) {
+        let chosen = postponement.select(from: individualReceivers(of: topic), in: context.sessions) {
             feeds.steps(toCheck: item, &selected, $0, topic)
         }
         turn.countUpdates(selected.checkingCost + selected.parsingCost)
+        postpone(chosen, in: topic, until: sequence, &turn)
+        return chosen
+    }
+
+    /// Like ``postponeIndividualFeeds(of:_:judgingBy:until:_:)``, but only for some users. It estimates their work from
+    /// their filters alone, which is much faster than checking a message.
+    func postponeIndividualFeeds(
+        of topic: TopicIndex, for users: Set<String>, until sequence: UInt64, _ turn: inout Turn
+    ) {
+        let receivers = individualReceivers(of: topic)
+        turn.countUpdates(receivers.count)
+        let candidates = receivers.filter { users.contains(context.sessions[$0].principal.user) }
+        let postponement = Postponement.users(withChecks: context.settings.lag.costlyChecks)
+        let chosen = postponement.select(from: candidates, in: context.sessions) {
+            context.sessions[$0].feeds[topic]?.selectors?.estimatedSteps ?? 1
+        }
+        postpone(chosen, in: topic, until: sequence, &turn)
+    }
+
+    private func individualReceivers(of topic: TopicIndex) -> [SessionIndex] {
+        let connections = Array(context.topics[topic].selective) + Array(feeds.listedBranches(of: topic))
+        return connections.compactMap { context.sessions.index(of: $0) }
+    }
+
+    private func postpone(_ chosen: [SessionIndex], in topic: TopicIndex, until sequence: UInt64, _ turn: inout Turn) {
         guard !chosen.isEmpty else { return }
         if postponed.isEmpty { postponedUntil = sequence }
         turn.countUpdates(chosen.count)

@@ -104,6 +104,7 @@ final class Deliverer: RecordDeliverer {
             var item = batch[next]
             next += 1
             guard item.sequence > context.topics.deliveredThrough else { continue }
+            if item.sequence < lag.overloadEnd { postponeKnownUsers(before: item, &turn) }
             context.topics.deliveredThrough = item.sequence
             if let transition = item.transition { topicUpdater.apply(transition, &turn) }
             guard let message = item.record.message, let topic = context.topics.indexWithoutCopying(of: message.topic),
@@ -148,7 +149,19 @@ final class Deliverer: RecordDeliverer {
         guard let postponement = lag.postponement(item.sequence, of: definition, checks: checks) else {
             return
         }
-        catchUp.postponeIndividualFeeds(of: topic, postponement, judgingBy: item, until: lag.overloadEnd, &turn)
+        let chosen = catchUp.postponeIndividualFeeds(
+            of: topic, postponement, judgingBy: item, until: lag.overloadEnd, &turn)
+        for sessionIndex in chosen { lag.postponed(context.sessions[sessionIndex].principal.user, in: definition) }
+    }
+
+    /// Postpones the users who have proved costly in other topics of the same owner. Call this before the message
+    /// counts as delivered.
+    @inline(never)
+    private func postponeKnownUsers(before item: Sequenced, _ turn: inout Turn) {
+        guard let name = item.record.message?.topic, let topic = context.topics.indexWithoutCopying(of: name),
+            case let users = lag.postponedUsers(in: context.topics[topic].definition), !users.isEmpty
+        else { return }
+        catchUp.postponeIndividualFeeds(of: topic, for: users, until: lag.overloadEnd, &turn)
     }
 
     /// Delivers one message. If the topic numbers its messages, also stores the message's number in `item`.

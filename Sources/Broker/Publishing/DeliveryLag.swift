@@ -27,9 +27,17 @@ struct DeliveryLag {
     private(set) var overloadEnd: UInt64 = 0
     /// How many costly messages of each topic the loop has delivered during the overload.
     private var messageCounts: [TopicName: Int] = [:]
-    /// For each topic owner, the work spent on delivering messages of that owner's topics during the overload. The unit
-    /// is steps (see ``DeliveryLag``).
-    private var ownerSteps: [String: Int] = [:]
+    /// What the topics of each owner have cost during the overload.
+    private var owners: [String: OwnerLoad] = [:]
+
+    private struct OwnerLoad {
+        /// The work spent on delivering the owner's messages, in steps.
+        var steps = 0
+        /// The number of costly messages.
+        var messages = 0
+        /// The users who were postponed in one of the owner's topics.
+        var postponedUsers: Set<String> = []
+    }
 
     init(limits: ShardSettings.LagSettings) { self.limits = limits }
 
@@ -40,11 +48,25 @@ struct DeliveryLag {
     func postponement(_ sequence: UInt64, of topic: TopicDefinition, checks: Int) -> Postponement? {
         guard sequence < overloadEnd, checks >= limits.costlyChecks else { return nil }
         // It is expensive to choose the subscribers that must read from the log. So choose them only once every
-        // `burstMessages` messages.
-        guard let count = messageCounts[topic.name], count.isMultiple(of: limits.burstMessages) else { return nil }
-        return ownerSteps[topic.owner, default: 0] >= limits.userSteps
-            ? .users(withChecks: limits.costlyChecks) : .connections(withChecks: limits.costlyChecks)
+        // `burstMessages` messages of the topic, or of an owner who has exceeded `userSteps`.
+        let isTopicDue = messageCounts[topic.name]?.isMultiple(of: limits.burstMessages) == true
+        guard let owner = owners[topic.owner], owner.steps >= limits.userSteps else {
+            return isTopicDue ? .connections(withChecks: limits.costlyChecks) : nil
+        }
+        let isDue = isTopicDue || owner.messages.isMultiple(of: limits.burstMessages)
+        return isDue ? .users(withChecks: limits.costlyChecks) : nil
     }
+
+    /// Notes that a user's subscriptions to a topic were postponed. If the topic's owner has exceeded
+    /// ``ShardSettings/LagSettings/userSteps``, this then applies to all topics of that owner.
+    mutating func postponed(_ user: String, in topic: TopicDefinition) {
+        guard owners[topic.owner]?.steps ?? 0 >= limits.userSteps else { return }
+        owners[existing: topic.owner].postponedUsers.insert(user)
+    }
+
+    /// The users who must read a topic from the log for the rest of the overload. Without this, a burst with only a few
+    /// messages in each topic would be checked in full.
+    func postponedUsers(in topic: TopicDefinition) -> Set<String> { owners[topic.owner]?.postponedUsers ?? [] }
 
     /// Counts the work spent on a message, in order to detect that the loop is overloaded. Call it after delivering a
     /// costly message, if more records are waiting.
@@ -52,12 +74,13 @@ struct DeliveryLag {
         let steps = checks + sends * Self.stepsPerSend
         guard sequence >= overloadEnd else {
             messageCounts[topic.name, default: 0] += 1
-            ownerSteps[topic.owner, default: 0] += steps
+            owners[topic.owner, default: OwnerLoad()].steps += steps
+            owners[existing: topic.owner].messages += 1
             return
         }
         if sequence >= mark {
             (mark, stepsSinceMark) = (ledger.lastSequence, 0)
-            (messageCounts, ownerSteps) = ([:], [:])
+            (messageCounts, owners) = ([:], [:])
         }
         stepsSinceMark += steps
         if stepsSinceMark >= limits.steps || (stepsSinceMark >= limits.urgentSteps && ledger.isMailboxFilling) {

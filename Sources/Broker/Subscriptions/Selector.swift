@@ -238,7 +238,7 @@ package struct SelectedMessage {
     /// ``DeliveryLag`` defines a step. Without a permit, the result is an estimate from the selectors alone.
     mutating func steps(toCheck selectors: [Selector]?, _ permit: ReadPermit?) -> Int {
         guard let selectors else { return 1 }
-        guard let permit else { return selectors.count + selectors.checkingCost }
+        guard let permit else { return selectors.estimatedSteps }
         let costBefore = checkingCost
         _ = passes(selectors, permit)
         // Charge each subscriber for slow parsing: the loop saves that work only if it postpones all of them.
@@ -284,4 +284,9 @@ package struct SelectedMessage {
         checkedFieldCount += 1
         return content?.contains(field.key, equalTo: field.value) == true
     }
+}
+
+extension [Selector] {
+    /// Estimates the work of checking a message against these selectors, in the steps of ``DeliveryLag``.
+    var estimatedSteps: Int { count + checkingCost }
 }
