@@ -105,6 +105,7 @@ data: /var/lib/roost
 #  requests-per-second: 0
 #  request-burst: 100
 #  excess-seconds: 10
+#  delivery-seconds: 5
 #  outbound-bytes: 262144
 #  head-bytes: 16384
 #  head-fields: 100

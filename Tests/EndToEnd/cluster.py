@@ -24,7 +24,7 @@ BINARY = Path(os.environ.get("TESTED_BINARY", ROOT / ".build/release/roost"))
 # timeouts prevent disconnects when the machine is busy.
 SETTINGS = {
     "ROOST_DRAIN_SECONDS": "1", "ROOST_LIMITS_FIRST_MESSAGE_SECONDS": "300", "ROOST_LIMITS_HEAD_SECONDS": "300",
-    "ROOST_LIMITS_PONG_SECONDS": "3600",
+    "ROOST_LIMITS_PONG_SECONDS": "3600", "ROOST_LIMITS_DELIVERY_SECONDS": "300",
 }  # fmt: skip
 
 # The timeout of every wait in a test, in seconds. It only ends tests that hang; it is long enough for a busy machine.

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from cluster import BINARY, Cluster, eventually, post_when_a_peer_is_alive
+from cluster import BINARY, SETTINGS, Cluster, eventually, post_when_a_peer_is_alive
 from live import LIMIT, Gone, Live, Refused, live
 from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 
@@ -155,6 +155,7 @@ def test_nodes_with_two_wire_versions_work_together_during_an_upgrade(topic):
 
 @pytest.mark.skipif(not os.environ.get("PREVIOUS_BINARY"), reason="PREVIOUS_BINARY is not set")
 def test_the_previous_version_is_upgraded_under_load(topic, monkeypatch):
+    monkeypatch.delitem(SETTINGS, "ROOST_LIMITS_DELIVERY_SECONDS")  # an older program refuses this setting
     monkeypatch.setattr("cluster.BINARY", os.environ["PREVIOUS_BINARY"])
     with Cluster(3) as cluster:
         load = Load(cluster, topic)

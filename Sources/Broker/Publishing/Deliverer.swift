@@ -8,7 +8,7 @@ import Model
 /// - A subscriber that has fallen behind reads from the log until it has caught up (``CatchUp``).
 ///
 /// If the loop itself falls behind, it also makes subscribers read from the log if their subscriptions are expensive to
-/// check (``DeliveryLag``).
+/// check (``DeliveryLag``). If that does not help, it may disconnect a user (``DelayLimiter``).
 final class Deliverer: RecordDeliverer {
     private let context: ShardContext
     private let consumers: Consumers
@@ -23,6 +23,7 @@ final class Deliverer: RecordDeliverer {
     private let topicUpdater: TopicUpdater
     private let subscriptionLifecycle: SubscriptionLifecycle
     private var lag: DeliveryLag
+    private let delayLimiter: DelayLimiter
     /// Swift's exclusivity checks are off. The backlog calls no other code, so accesses never overlap.
     @exclusivity(unchecked) private var backlog: DeliveryBacklog
     private let fence: DeliveryFence
@@ -50,6 +51,7 @@ final class Deliverer: RecordDeliverer {
         self.topicUpdater = topicUpdater
         self.subscriptionLifecycle = subscriptionLifecycle
         lag = DeliveryLag(limits: context.settings.lag)
+        delayLimiter = DelayLimiter(context: context, consumers: consumers)
         backlog = DeliveryBacklog(receiversPerStep: receiversPerStep)
     }
 
@@ -110,11 +112,15 @@ final class Deliverer: RecordDeliverer {
             guard let message = item.record.message, let topic = context.topics.indexWithoutCopying(of: message.topic),
                 context.topics[topic].definition.generation == message.generation
             else { continue }
-            let deliveredBefore = context.counters[.delivered]
+            let (deliveredBefore, servedBefore) = (context.counters[.delivered], turn.servedReceivers)
             let checks = deliver(&item, message, topic, &turn)
             if checks >= costlyChecks, next < batch.count || backlog.hasMoreInMailbox {
                 let deliveries = Int(clamping: context.counters[.delivered] - deliveredBefore)
                 limitLag(after: item, topic, checks: checks, deliveries: deliveries, &turn)
+            }
+            let steps = max(checks, turn.servedReceivers - servedBefore)
+            if steps >= DelayLimiter.leastSteps, next < batch.count || backlog.hasMoreInMailbox {
+                delayLimiter.count(steps, for: message, at: item.sequence, in: topic, &turn)
             }
             if checks > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {

@@ -33,7 +33,7 @@ package struct Session {
     /// Whether the session has closed. A closed session stays in memory until ``ClosedSessions`` has removed its
     /// per-topic state (its feeds).
     var isClosed = false
-    /// Whether the shard has decided to close the connection for lack of memory. Set only in the main session.
+    /// Whether the shard has decided to evict the connection. Set only in the main session.
     var isEvicted = false
     var address: AddressKey = 0
     /// The number of pending consumer requests.

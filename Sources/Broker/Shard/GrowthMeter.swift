@@ -40,14 +40,14 @@ extension ShardContext {
         return false
     }
 
-    /// Closes a connection for lack of memory. Its sessions end later. Until then, they start no jobs and no reads, and
-    /// they can only publish, acknowledge deliveries and close their consumers.
-    func evict(_ connection: ConnectionID, _ turn: inout Turn) {
+    /// Closes a connection at once. Its sessions end later. Until then, they start no jobs and no reads, and they can
+    /// only publish, acknowledge deliveries and close their consumers.
+    func evict(_ connection: ConnectionID, because cause: EvictionCause = .memory, _ turn: inout Turn) {
         if let sessionIndex = sessions.index(of: connection) {
             let root = sessions.root(of: sessionIndex)
             sessions[root].isEvicted = true
         }
-        turn.emit(.evict(connection))
+        turn.emit(.evict(connection, cause))
     }
 
     /// Whether the session's connection has been evicted.

@@ -13,6 +13,8 @@ package struct ShardCounters: Equatable, Sendable {
         case congestions
         /// How often a subscriber was switched to the log because the event loop was far behind (``DeliveryLag``).
         case postponements
+        /// How many connections were closed because their user delayed the event loop (``DelayLimiter``).
+        case delayingConnections
         /// How many times subscribers were told that they had missed messages. A report that is broadcast to many
         /// subscribers counts once.
         case gaps

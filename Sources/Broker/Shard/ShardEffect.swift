@@ -90,9 +90,8 @@ package enum ShardEffect: Sendable {
     case measureOutput(ConnectionID)
     /// Closes a connection with a WebSocket close code and a reason.
     case close(ConnectionID, code: UInt16, reason: String)
-    /// Closes a connection because the node is short of memory, without waiting for the client. The client must receive
-    /// no further output.
-    case evict(ConnectionID)
+    /// Closes a connection without waiting for the client. The client must receive no further output.
+    case evict(ConnectionID, EvictionCause)
     /// Releases the index of a closed connection for reuse. The shard emits this effect only if it still needed the
     /// index when the connection closed (see ``Shard/keepsIndex(of:)``).
     case freeIndex(ConnectionID)
@@ -114,5 +113,21 @@ package struct InterestID: Hashable, Sendable {
 
     package init(rawValue: UInt64) {
         self.rawValue = rawValue
+    }
+}
+
+/// Why a connection is closed without waiting for its client.
+package enum EvictionCause: Sendable {
+    /// The node is short of memory.
+    case memory
+    /// The connection's user delays the event loop. See ``DelayLimiter``.
+    case delay
+
+    /// The reason that the client is told.
+    package var reason: String {
+        switch self {
+        case .memory: "the node is short of memory"
+        case .delay: "this user's messages to its own connections delay the node (limits.delivery-seconds)"
+        }
     }
 }

@@ -131,6 +131,9 @@ package struct ShardSettings: Sendable {
         /// A lower overload threshold that replaces ``steps`` while the loop's mailbox is filling up; default 65,536.
         /// The loop must react sooner then, because a full mailbox makes the node refuse all writes.
         package let urgentSteps = 65_536
+        /// How long one user's messages to that user's own connections may delay a record; nil, the default, for no
+        /// limit. See ``DelayLimiter``.
+        package var delayLimit: Duration?
     }
 
     /// The limits for SQL queries.

@@ -30,6 +30,9 @@ extension NodeConfiguration {
         package private(set) var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
         package private(set) var excess: Duration = .seconds(10)
+        /// For how many seconds a user's messages to that user's own connections may delay other messages; default 5;
+        /// nil for no limit.
+        package private(set) var deliverySeconds: Int? = 5
         /// The maximum number of bytes queued for a connection; default 256 KiB. At this limit, the node pauses live
         /// delivery to the client, which then catches up from the log.
         package private(set) var outboundBytes = 262_144
@@ -110,6 +113,7 @@ extension NodeConfiguration {
         private mutating func readTimes(_ reader: SettingReader) throws(ConfigurationError) {
             let times = 1...Self.longestSeconds
             excess = try reader.seconds(.excessSeconds, in: times) ?? excess
+            deliverySeconds = try reader.limit(.deliverySeconds, in: times) ?? deliverySeconds
             head = try reader.seconds(.headSeconds, in: times) ?? head
             firstMessage = try reader.seconds(.firstMessageSeconds, in: times) ?? firstMessage
             ping = try reader.seconds(.pingSeconds, in: times) ?? ping

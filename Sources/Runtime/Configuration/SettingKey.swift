@@ -59,6 +59,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case requestsPerSecond = "limits.requests-per-second"
     case requestBurst = "limits.request-burst"
     case excessSeconds = "limits.excess-seconds"
+    case deliverySeconds = "limits.delivery-seconds"
     case outboundBytes = "limits.outbound-bytes"
     case compression
     case compressionThreshold = "compression-threshold"

@@ -43,7 +43,7 @@ extension FrontLoop {
             guard let client = client(connection) else { return }
             outputMeasured(connection, client.outputState(at: settings.clock().wall))
         case .close(let connection, let code, let reason): close(connection, code, reason)
-        case .evict(let connection): evictSoon(connection)
+        case .evict(let connection, let cause): evictSoon(connection, because: cause)
         case .freeIndex(let connection): freeIndex(of: connection)
         }
     }

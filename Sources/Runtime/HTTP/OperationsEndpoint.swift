@@ -115,6 +115,9 @@ extension FrontFigures {
                 help: "Subscribers that were switched to the log because an event loop was far behind.",
                 shard[.postponements]),
             Metric(
+                "roost_delaying_connections_total", .counter,
+                help: "Connections that were closed because of limits.delivery-seconds.", shard[.delayingConnections]),
+            Metric(
                 "roost_webhook_events_total", .counter, help: "Pusher webhook events of this node, by outcome.",
                 samples: [("delivered", counters[.webhooksDelivered]), ("dropped", counters[.webhooksDropped])]
                     .map { Metric.Sample(Double($1), labels: [.init("outcome", $0)]) }),

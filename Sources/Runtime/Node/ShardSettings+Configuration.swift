@@ -24,6 +24,7 @@ extension ShardSettings {
         requestsPerSecond = configuration.limits.requestsPerSecond
         requestBurst = configuration.limits.requestBurst
         excessLimit = configuration.limits.excess
+        lag.delayLimit = configuration.limits.deliverySeconds.map { .seconds($0) }
         firstMessageLimit = configuration.limits.firstMessage
         defaultPermission = configuration.defaultPermission
         defaultRetention = configuration.defaultRetention

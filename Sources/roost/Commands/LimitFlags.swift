@@ -56,6 +56,12 @@ struct LimitFlags: ParsableArguments {
 
     @Option(
         help: ArgumentHelp(
+            "Disconnect a user whose messages to its own connections delay others for this long; 0 for no limit. "
+                + "(default: 5)", valueName: "seconds"))
+    private var limitsDeliverySeconds: String?
+
+    @Option(
+        help: ArgumentHelp(
             "How much data may wait for a slow client before it reads from the log. (default: 262144)",
             valueName: "bytes"))
     private var limitsOutboundBytes: String?
@@ -119,7 +125,8 @@ struct LimitFlags: ParsableArguments {
             (.connectionsPerAddress, limitsConnectionsPerAddress), (.upgradesPerSecond, limitsUpgradesPerSecond),
             (.upgradeBurst, limitsUpgradeBurst), (.subscriptions, limitsSubscriptions),
             (.requestsPerSecond, limitsRequestsPerSecond), (.requestBurst, limitsRequestBurst),
-            (.excessSeconds, limitsExcessSeconds), (.outboundBytes, limitsOutboundBytes),
+            (.excessSeconds, limitsExcessSeconds), (.deliverySeconds, limitsDeliverySeconds),
+            (.outboundBytes, limitsOutboundBytes),
             (.graphQLDepth, limitsGraphqlDepth), (.graphQLComplexity, limitsGraphqlComplexity),
             (.headBytes, limitsHeadBytes), (.headFields, limitsHeadFields), (.headSeconds, limitsHeadSeconds),
             (.firstMessageSeconds, limitsFirstMessageSeconds), (.pingSeconds, limitsPingSeconds),

@@ -118,7 +118,7 @@ struct NodeConfigurationTests {
             (.exemptAddresses, "10.0.0.0/8", "10.0.0.0/33"),
             (.upgradesPerSecond, "7", "1000001"), (.upgradeBurst, "7", "0"),
             (.subscriptions, "7", "0"), (.requestsPerSecond, "7", "x"),
-            (.requestBurst, "7", "0"), (.excessSeconds, "7", "0"),
+            (.requestBurst, "7", "0"), (.excessSeconds, "7", "0"), (.deliverySeconds, "7", "-1"),
             (.outboundBytes, "16384", "16383"), (.headBytes, "2048", "1023"),
             (.headFields, "10", "9"), (.headSeconds, "7", "0"),
             (.firstMessageSeconds, "7", "0"), (.pingSeconds, "7", "61"),

@@ -287,7 +287,7 @@ final class VirtualLoop {
             lists[list, default: []].append(id)
         case .leave(let list, let id): lists[list]?.removeAll { $0 == id }
         case .dropList(let list): lists[list] = nil
-        case .evict: preconditionFailure("no simulated node is short of memory")
+        case .evict: preconditionFailure("no simulated node limits its memory or its delays")
         case .freeIndex: preconditionFailure("no simulated session has so many feeds that the shard keeps its index")
         case .fanOut(let list, let item): for receiver in lists[list] ?? [] { write(item, receiver) }
         case .fanOutGap(let list, let topic, let gap):

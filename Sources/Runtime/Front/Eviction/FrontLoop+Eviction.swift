@@ -375,21 +375,21 @@ extension FrontLoop {
 
     /// Evicts a session's connection in the middle of its work. The client's output stops now. The socket is closed in
     /// a later task, because the broker's remaining effects may still refer to the session.
-    func evictSoon(_ connection: ConnectionID) {
+    func evictSoon(_ connection: ConnectionID, because cause: EvictionCause = .memory) {
         let client: ClientConnection? =
             switch sessions.owner(of: connection) {
             case .client(let client), .branch(let client as ClientConnection, _): client
             case .httpCall, nil: nil
             }
         if let client, client.stage == .open, let main = client.connection {
-            countEviction(of: client, on: client.transport?.descriptor)
+            if cause == .memory { countEviction(of: client, on: client.transport?.descriptor) }
             port.run { loop in
                 guard let client = loop.client(main), client.stage != .closed else { return }
                 client.discardPostponedWork()
                 loop.closeSocket(of: client)
             }
         }
-        close(connection, CloseCode.tryAgainLater.rawValue, "the node is short of memory")
+        close(connection, CloseCode.tryAgainLater.rawValue, cause.reason)
     }
 
     private func isInEmergency(afterBuffering byteCount: Int) -> Bool {

@@ -1,0 +1,73 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard whose deliveries are seconds late")
+struct DelayLimitTests {
+    private let bench: Bench
+
+    init() {
+        var settings = ShardSettings()
+        (settings.lag.delayLimit, settings.lag.steps) = (.seconds(5), 100_000)
+        bench = Bench(settings: settings, receiversPerStep: 5_000)
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        for name in ["t", "other"] { bench.create(name) }
+    }
+
+    private func subscribe(_ indexes: Range<UInt32>, as user: String, to name: String = "t") {
+        for index in indexes {
+            bench.send(.follow(name), from: bench.open(index, Principal(user: user, roles: ["user"])))
+        }
+        bench.runUntilIdle()
+    }
+
+    /// Lets Bob publish large messages, each of which counts as ten.
+    private func publish(_ count: Int, to name: String = "t") {
+        let payload = String(repeating: "1", count: 9 << 12)
+        for _ in 0..<count { bench.publish(name, payload) }
+    }
+
+    /// Delivers one step at once, and the rest of the backlog after a delay. The receivers ignore their messages.
+    private func deliver(after delay: Duration) -> [String] {
+        var (now, closed) = (bench.now, [String]())
+        repeat {
+            var effects: [ShardEffect] = []
+            bench.shard.deliverStep(takingAtMost: 512, at: now, into: &effects)
+            for case .evict(let connection, .delay) in effects { closed.append("\(connection.index)") }
+            now = Now(monotonic: bench.now.monotonic + delay, wall: bench.now.wall)
+        } while bench.shard.isBehind
+        return closed
+    }
+
+    @Test("closes each connection of a user who floods them once, and none of other users")
+    func ownBurst() {
+        subscribe(0..<90, as: "bob")
+        subscribe(90..<100, as: "ada")
+        publish(500)
+        #expect(deliver(after: .seconds(5)) == (0..<90).map { "\($0)" })
+    }
+
+    @Test("closes nothing before the limit")
+    func shortDelay() {
+        subscribe(0..<100, as: "bob")
+        publish(500)
+        #expect(deliver(after: .seconds(4)).isEmpty)
+    }
+
+    @Test("closes nothing if most receivers belong to another user than the publisher")
+    func otherReceivers() {
+        subscribe(0..<40, as: "bob")
+        subscribe(40..<100, as: "eve")
+        publish(500)
+        #expect(deliver(after: .seconds(60)).isEmpty)
+    }
+
+    @Test("does not blame a user whose messages have waited behind the work of others")
+    func behindOthers() {
+        subscribe(0..<100, as: "bob")
+        subscribe(100..<200, as: "eve", to: "other")
+        publish(900, to: "other")
+        publish(300)
+        #expect(deliver(after: .seconds(60)).isEmpty)
+    }
+}
