@@ -123,6 +123,24 @@ struct SubscribingTests {
         #expect(bench.shard.subscriptionCount == 0)
     }
 
+    @Test("counts towards its connection's memory, even if its cursor is within the free entries")
+    func memoryOfCursor() throws {
+        bench.create("t")
+        let client = bench.open(0)
+        let idle = try #require(bench.shard.memory(of: client, branches: [])).bytes
+        var cursor = Cursor()
+        for number in 10..<110 {
+            cursor.advance(Partition(origin: TestLedger.origin(.init(number)), generation: 1), to: 1)
+        }
+        bench.send(.follow("t", since: .start(.cursor(cursor))), from: client)
+        bench.runUntilIdle()
+        let subscribed = try #require(bench.shard.memory(of: client, branches: [])).bytes
+        bench.send(.unsubscribe([filter("t")]), from: client)
+        bench.runUntilIdle()
+        #expect(subscribed > idle + 100 * 64)
+        #expect(bench.shard.memory(of: client, branches: [])?.bytes == idle)
+    }
+
     @Test("that names a forgotten epoch is told so")
     func forgotten() {
         bench.create("t")

@@ -14,6 +14,8 @@ package struct Session {
     /// The number of entries in this session's `since` cursors that count towards the limit
     /// ``ShardSettings/ConnectionSettings/pendingCursorEntries``.
     var pendingCursorEntries = 0
+    /// The entries of the client's cursors that the feeds hold, and that `pendingCursorEntries` leaves out.
+    var freeCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
     /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
@@ -109,13 +111,14 @@ package struct Session {
     /// The approximate memory of the session in bytes. The estimate counts:
     /// - 1 KiB for each subscription, and more for a wildcard with many levels
     /// - 256 bytes for each topic that the session receives messages from
-    /// - 128 bytes for each start position
+    /// - 128 bytes for each start position, and 64 to 96 bytes for each entry of a cursor
     /// - 512 bytes for each unanswered request, plus the request's data
     var byteCount: Int {
         let ofSubscriptions =
             (subscriptions.count + tasks.count) * Self.subscriptionBytes + selectors.size + pendingCursorEntries * 64
+        let ofFeeds = feeds.count * 256 + freeCursorEntries * 96
         let ofRequests = pendingCount * 512 + pendingStarts * 128 + pendingBytes
-        return MemoryLayout<Session>.stride + ofSubscriptions + wildcards.extraBytes + feeds.count * 256 + ofRequests
+        return MemoryLayout<Session>.stride + ofSubscriptions + wildcards.extraBytes + ofFeeds + ofRequests
     }
 
     /// The memory held by the session's pending requests, in bytes. It is limited by

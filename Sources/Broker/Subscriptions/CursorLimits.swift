@@ -40,6 +40,15 @@ extension TopicFeed {
     var excessEntryCount: Int { max(0, Int(sinceEntryCount) - Cursor.freeEntryCount) }
 }
 
+extension Session {
+    /// Updates the session's totals when a feed's ``TopicFeed/sinceEntryCount`` changes.
+    mutating func countFeedCursor(entries: UInt16, replacing old: UInt16) {
+        let freeChange = min(Int(entries), Cursor.freeEntryCount) - min(Int(old), Cursor.freeEntryCount)
+        freeCursorEntries += freeChange
+        pendingCursorEntries += Int(entries) - Int(old) - freeChange
+    }
+}
+
 extension ShardContext {
     /// Estimates how many entries the client's own cursor adds to each subscribe reply that lists a topic. The topic's
     /// real partitions do not count, and neither do the few entries that a shared cursor may have.

@@ -52,10 +52,9 @@ package final class Feeds {
 
     /// Sets ``TopicFeed/sinceEntryCount``, and updates the session's total. The feed must exist.
     func setSinceEntryCount(_ count: Int, _ sessionIndex: SessionIndex, _ topic: TopicIndex) {
-        let before = context.sessions[sessionIndex].feeds[existing: topic].excessEntryCount
+        let before = context.sessions[sessionIndex].feeds[existing: topic].sinceEntryCount
         context.sessions[sessionIndex].feeds[existing: topic].sinceEntryCount = UInt16(clamping: count)
-        let after = context.sessions[sessionIndex].feeds[existing: topic].excessEntryCount
-        context.sessions[sessionIndex].pendingCursorEntries += after - before
+        context.sessions[sessionIndex].countFeedCursor(entries: UInt16(clamping: count), replacing: before)
     }
 
     /// Starts sending a topic's messages to a session as they arrive (live delivery).
@@ -475,7 +474,7 @@ package final class Feeds {
     /// Removes a feed. Returns false if the session has no feed for the topic.
     func stop(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) -> Bool {
         guard let feed = context.sessions[sessionIndex].removeFeed(for: topic) else { return false }
-        context.sessions[sessionIndex].pendingCursorEntries -= feed.excessEntryCount
+        context.sessions[sessionIndex].countFeedCursor(entries: 0, replacing: feed.sinceEntryCount)
         context.topics.removeFollower(sessionIndex, of: topic)
         if feed.isNoticeScheduled { turn.cancel(.cursorNotice(context.sessions[sessionIndex].connection, topic)) }
         exit(feed.stage, sessionIndex, topic, &turn)

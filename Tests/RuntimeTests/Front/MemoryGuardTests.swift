@@ -122,6 +122,22 @@ struct MemoryGuardTests {
         }
     }
 
+    @Test("closes all connections once if a critical shortage lasts")
+    func lastResort() async throws {
+        try await FrontFixture.run { fixture in
+            var clients: [BlockingSocket] = []
+            for _ in 0..<12 { clients.append(try await connect(to: fixture, holding: 0)) }
+            let memory = FakeMemory(used: Self.limit * 120 / 100)
+            let memoryGuard = startGuard(of: fixture, measuring: memory, lastResortTime: .seconds(2))
+            defer { memoryGuard.stop() }
+            try await waitUntil { await fixture.front.ports[0].figures().connections == 0 }
+            let admin = try await connect(to: fixture, holding: 0)
+            try await memory.waitForCheck()
+            try await onThread { try Self.ping(admin) }
+            withExtendedLifetime(clients) {}
+        }
+    }
+
     @Test("reports critical pressure even if a blocked loop keeps it from closing connections")
     func pressureWithBlockedLoop() async throws {
         try await FrontFixture.run { fixture in
@@ -150,11 +166,15 @@ struct MemoryGuardTests {
         }
     }
 
-    private func startGuard(of fixture: FrontFixture, measuring memory: FakeMemory) -> MemoryGuard {
+    private func startGuard(
+        of fixture: FrontFixture, measuring memory: FakeMemory, lastResortTime: Duration = .seconds(3_600)
+    )
+        -> MemoryGuard
+    {
         MemoryGuard(
             limit: Self.limit, ports: fixture.front.ports,
             gauge: MemoryGuard.Gauge(resident: { 2 * Self.limit }, inUse: { memory.measure() }),
-            logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() },
+            lastResortTime: lastResortTime, logger: Logger(label: "test") { _ in SwiftLogNoOpLogHandler() },
             setShortage: { severity in memory.shortage.withLock { $0 = severity } },
             setPressure: { pressure in memory.pressure.withLock { $0 = pressure } })
     }

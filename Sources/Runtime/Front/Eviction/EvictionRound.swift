@@ -46,7 +46,8 @@ struct EvictionRound {
         for (loop, candidates) in estimates { answers[loop] = (answers[loop]?.first ?? candidates, candidates) }
     }
 
-    private var allEntries: [Entry] {
+    /// The latest estimate of every connection.
+    var allEntries: [Entry] {
         answers.indices.flatMap { loop in (answers[loop]?.latest ?? []).map { (loop, $0) } }
     }
 

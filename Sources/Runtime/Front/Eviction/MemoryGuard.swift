@@ -48,13 +48,15 @@ package struct MemoryGuard: Sendable {
     ///
     /// - Parameters:
     ///   - limit: the memory limit of the process in bytes.
+    ///   - lastResortTime: if the memory use stays critical for this long, the guard closes all connections.
     ///   - defragment: called when much of the heap is unused. It must not block.
     ///   - drainSuspendedUsers: returns the users who have been suspended since the last call. The guard logs them.
     ///   - setShortage: called when closing connections has not brought the node below its limit in time, and whenever
     ///     the severity changes. Called with nil when the node has been below the limit for 5 s.
     ///   - setPressure: called whenever the node must refuse more writes, or may accept more.
     package init(
-        limit: Int, ports: [FrontPort], gauge: Gauge = .process, logger: Logger,
+        limit: Int, ports: [FrontPort], gauge: Gauge = .process, lastResortTime: Duration = .seconds(8),
+        logger: Logger,
         defragment: @escaping @Sendable () -> Void = {},
         drainSuspendedUsers: @escaping @Sendable () -> [String] = { [] },
         setShortage: @escaping @Sendable (ShortageSeverity?) -> Void = { _ in },
@@ -62,8 +64,8 @@ package struct MemoryGuard: Sendable {
     ) {
         thread = LinkThread(name: "roost-memory") { [mailbox] in
             var watch = MemoryWatch(
-                limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge, logger: logger,
-                setShortage: setShortage, setPressure: setPressure)
+                limit: limit, loops: LoopSurvey(ports: ports, mailbox: mailbox), gauge: gauge,
+                lastResortTime: lastResortTime, logger: logger, setShortage: setShortage, setPressure: setPressure)
             watch.run(defragment: defragment, drainSuspendedUsers: drainSuspendedUsers)
         }
     }
@@ -102,6 +104,7 @@ private struct MemoryWatch {
 
     private let limit: Int
     private let gauge: MemoryGuard.Gauge
+    private let lastResortTime: Duration
     private let logger: Logger
     private let setShortage: (ShortageSeverity?) -> Void
     private let setPressure: (MemoryPressure) -> Void
@@ -120,6 +123,8 @@ private struct MemoryWatch {
     private var nextWarning = MonotonicTime.zero
     /// Since when the memory use has been above ``MemoryEmergency/criticalLevel``; nil if it is lower.
     private var criticalSince: MonotonicTime?
+    /// The value of `criticalSince` when the guard last closed all connections. It does so once in each such period.
+    private var lastClearedPeriod: MonotonicTime?
     private var pressure = MemoryPressure.normal {
         didSet { if pressure != oldValue { setPressure(pressure) } }
     }
@@ -134,12 +139,13 @@ private struct MemoryWatch {
     }
 
     init(
-        limit: Int, loops: LoopSurvey, gauge: MemoryGuard.Gauge, logger: Logger,
+        limit: Int, loops: LoopSurvey, gauge: MemoryGuard.Gauge, lastResortTime: Duration, logger: Logger,
         setShortage: @escaping (ShortageSeverity?) -> Void, setPressure: @escaping (MemoryPressure) -> Void
     ) {
         self.limit = limit
         self.loops = loops
         self.gauge = gauge
+        self.lastResortTime = lastResortTime
         self.logger = logger
         self.setShortage = setShortage
         self.setPressure = setPressure
@@ -274,7 +280,12 @@ private struct MemoryWatch {
             updateSeverity(used: used, closable: chosen.isEmpty ? 0 : round.connectionBytes)
             usedAtLastEviction = chosen.isEmpty ? nil : used
             if chosen.isEmpty { updatePressure(used: used, mayEvict: false) }
-            if pressure == .critical, lastResort.isReached(at: used) {
+            if let since = criticalSince, since != lastClearedPeriod, LinkClock.now() - since >= lastResortTime {
+                // The node serves nobody in this state. Any choice of connections could miss those that hold the
+                // memory, because their owner can open more of the kind that is chosen first.
+                lastClearedPeriod = since
+                chosen = round.allEntries
+            } else if pressure == .critical, lastResort.isReached(at: used) {
                 let ids = Set(chosen.map(\.candidate.id))
                 chosen += round.chooseByCount().filter { !ids.contains($0.candidate.id) }
             }
