@@ -10,7 +10,7 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import DISCONNECTED, evicted, frame, narrow_connection, raise_own_limit, raw
+from crowd import DISCONNECTED, address, evicted, frame, narrow_connection, raise_own_limit, raw, upgrade
 from node_threads import frozen, named_threads
 from test_floods import dial
 from test_tls import Secure
@@ -68,6 +68,40 @@ def assert_survives(node, attack):
 def test_the_node_closes_the_connections_that_fill_its_memory(tmp_path, attack):
     with Cluster(1, *auth_flags(tmp_path, CONFIGURATION), token=ROOT) as cluster:
         assert_survives(cluster[0], attack)
+
+
+def test_small_pongs_count_towards_the_memory_of_their_connection(monkeypatch, tmp_path):
+    """Needs no token. A pong has two bytes, but takes about 250 while it waits for a client that does not read."""
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+
+    def dial_narrow(node):
+        client = socket.socket()
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 536)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        client.connect(address(node))
+        return client
+
+    def send_pings():
+        for _ in range(1_000):
+            for client in clients:
+                with contextlib.suppress(OSError):  # the node may have closed this connection
+                    client.sendall(masked(0x89, b""))
+            # Waiting for a reply keeps the node from answering several pings in one write.
+            pacer.say("list-topic", id="pace")
+            pacer.answer("pace")
+        return "the node is above limits.memory-bytes" in node.log.read_text()
+
+    with Cluster(1, *auth_flags(tmp_path, CONFIGURATION), token=ROOT) as (node,), contextlib.ExitStack() as stack:
+        pacer = stack.enter_context(contextlib.closing(Wire(node, token=ROOT)))
+        clients = [stack.enter_context(dial_narrow(node)) for _ in range(12)]
+        for client in clients:
+            client.sendall(upgrade(node, "/app/shop?protocol=7"))
+            client.recv(1)
+            client.sendall(masked(0x89, bytes(125)) * 290)  # the pongs fill the socket
+        eventually("the memory is full", send_pings)
+        first_warning = next(line for line in node.log.read_text().splitlines() if "the node is above limits" in line)
+        assert "it closes the connections that use the most memory" in first_warning
 
 
 @needs_openssl

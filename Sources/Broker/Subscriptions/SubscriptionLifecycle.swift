@@ -270,6 +270,7 @@ final class SubscriptionLifecycle {
             context.sessions[sessionIndex].tasks[filter] == nil
         else { return }
         context.sessions[sessionIndex].principal.grants[name] = nil
+        context.sessions[sessionIndex].principal.grants.shrinkIfSparse()
     }
 
     /// Completes a subscription to a topic that does not exist yet. The subscription then waits for the topic to be

@@ -43,6 +43,7 @@ struct PusherSubscriptions {
     mutating func remove(_ topic: TopicName) -> [DialectStep] {
         guard let removed = subscriptions.removeValue(forKey: topic) else { return [] }
         pending[removed.number] = nil
+        pending.shrinkIfSparse()
         heldBytes -= removed.heldBytes
         // Keep the subscription to the user's own channel until the connection ends, because it marks the user as
         // online.

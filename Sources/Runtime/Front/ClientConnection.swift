@@ -295,7 +295,7 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
 
     /// The approximate size in bytes of the connection's buffered input and output. Excludes the memory that its
     /// sessions use in the broker.
-    var heldBytes: Int { queuedBytes + (backlog?.byteCount ?? 0) + dialect.heldBytes }
+    var heldBytes: Int { queuedBytes + outbound.writeOverhead + (backlog?.byteCount ?? 0) + dialect.heldBytes }
 
     /// Called when output is no longer congested.
     func hasRoom() {}

@@ -320,7 +320,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     private func passToHTTP(_ bytes: ByteBuffer) {
         hasPassedBytes = true
-        unansweredBytes += bytes.readableBytes
+        // The handlers keep nothing of the empty lines between requests.
+        if responses < requests { unansweredBytes += bytes.readableBytes }
         stream?.forwardInput(bytes)
     }
 

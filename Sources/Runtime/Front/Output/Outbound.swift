@@ -42,6 +42,10 @@ package struct Outbound {
         byteCount >= shortWrite && isCritical()
     }
 
+    /// The memory of the unfinished writes besides their content, in bytes. Each has a buffer, a promise and an entry
+    /// in the channel's queue, even if it is a pong of two bytes.
+    var writeOverhead: Int { unfinishedWrites * 256 }
+
     /// Whether frames go directly to the socket at present.
     var isDirect: Bool { descriptor != nil && unfinishedWrites == 0 }
 
