@@ -318,9 +318,11 @@ def test_a_session_that_outlives_its_socket_counts_towards_the_address_behind_a_
 
 
 def test_a_cheap_request_overtakes_costly_upgrades(node):
+    # The loop postpones input only after 20 ms. A fast machine handles 60 of these upgrades in that time.
+    count = 5 * SENDERS
     costly = upgrade(node, "/live?" + "a&" * 7_900) + request("publish", topicName="order", message="costly")
     with ExitStack() as stack:
-        senders = [stack.enter_context(connection(node)) for _ in range(SENDERS)]
+        senders = [stack.enter_context(connection(node)) for _ in range(count)]
         bystander = stack.enter_context(closing(Wire(node)))
         subscriber = stack.enter_context(live(node))
         subscriber.ask("create-topic", topicName="order")
@@ -329,7 +331,7 @@ def test_a_cheap_request_overtakes_costly_upgrades(node):
             for wire in senders:
                 wire.sendall(costly)
             bystander.say("publish", topicName="order", message="cheap")
-        assert [event["data"] for event in subscriber.take(SENDERS + 1)].index("cheap") < SENDERS / 2
+        assert [event["data"] for event in subscriber.take(count + 1)].index("cheap") < count / 2
 
 
 def answers_to_all_at_once(node, text, half_closes=False):
