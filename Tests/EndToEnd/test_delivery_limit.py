@@ -18,8 +18,6 @@ FIELDS = {f"k{number}": 1 for number in range(10)}
 def test_a_user_whose_burst_delays_the_loop_is_disconnected(tmp_path):
     flags = [*auth_flags(tmp_path, "loops: 1\n"), "--limits-delivery-seconds", "1"]
     with Cluster(2, *flags, token=token("root", ["admin"])) as (node, peer), ExitStack() as stack:
-        # A burst from another node arrives faster than the loop can deliver it.
-        publisher = stack.enter_context(closing(Wire(peer, token=EVE)))
         ada = stack.enter_context(live(node, ADA))
         ada.create("room")
         ada.subscribe("room", filters={"for": "ada"})
@@ -32,6 +30,8 @@ def test_a_user_whose_burst_delays_the_loop_is_disconnected(tmp_path):
 
         def delay_a_burst():
             """Pauses the node during a burst. So the burst takes longer than the limit even on a fast machine."""
+            # A burst from another node arrives faster than the loop can deliver it.
+            publisher = stack.enter_context(closing(Wire(peer, token=EVE)))
             send_together(publisher, [costly] * 400 + [for_ada] + [costly] * 1_600 + [for_ada])
             ada.event()
             node.pause()

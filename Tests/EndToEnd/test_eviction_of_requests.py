@@ -167,4 +167,6 @@ def test_a_node_that_is_far_above_its_limit_refuses_only_large_requests(monkeypa
             wire.say("list-topic", id="list", filter="0/+", limit=10_000)
             wire.answer("list")
         assert len(download_backup_part(node)) == MEBIBYTE
-        assert despite_eviction(node, lambda: node.call("DELETE", "/api/v1/topics/1"))[0] < 300
+        # The node may close the connection after the deletion. The next attempt then finds no topic.
+        status, _ = despite_eviction(node, lambda: node.call("DELETE", "/api/v1/topics/1"))
+        assert status < 300 or status == 404
