@@ -42,9 +42,12 @@ package struct Outbound {
         byteCount >= shortWrite && isCritical()
     }
 
-    /// The memory of the unfinished writes besides their content, in bytes. Each has a buffer, a promise and an entry
-    /// in the channel's queue, even if it is a pong of two bytes.
-    var writeOverhead: Int { unfinishedWrites * 256 }
+    /// The approximate memory of an unfinished write besides its content, in bytes. Each has a buffer and an entry in
+    /// the channel's queue, even if it is a pong of two bytes.
+    static let overheadPerWrite = 256
+
+    /// The memory of the unfinished writes besides their content, in bytes. With TLS, ``EncryptedOutput`` counts it.
+    var writeOverhead: Int { unfinishedWrites * Self.overheadPerWrite }
 
     /// Whether frames go directly to the socket at present.
     var isDirect: Bool { descriptor != nil && unfinishedWrites == 0 }
