@@ -281,10 +281,8 @@ private struct MemoryWatch {
             usedAtLastEviction = chosen.isEmpty ? nil : used
             if chosen.isEmpty { updatePressure(used: used, mayEvict: false) }
             if let since = criticalSince, since != lastClearedPeriod, LinkClock.now() - since >= lastResortTime {
-                // The node serves nobody in this state. Any choice of connections could miss those that hold the
-                // memory, because their owner can open more of the kind that is chosen first.
                 lastClearedPeriod = since
-                chosen = round.allEntries
+                if closeAll(round.allEntries, used: used) { return true }
             } else if pressure == .critical, lastResort.isReached(at: used) {
                 let ids = Set(chosen.map(\.candidate.id))
                 chosen += round.chooseByCount().filter { !ids.contains($0.candidate.id) }
@@ -298,6 +296,19 @@ private struct MemoryWatch {
         guard round.isComplete else { return true }
         warnAboutRefusing(used: used)
         return false
+    }
+
+    /// Closes all connections, because the node has refused all messages for too long. Any choice of connections could
+    /// miss those that hold the memory: their owner can open more of the kind that is chosen first.
+    ///
+    /// - Returns: false if there are none.
+    private mutating func closeAll(_ connections: [EvictionRound.Entry], used: Int) -> Bool {
+        guard !connections.isEmpty else { return false }
+        logger.error(
+            "the node has stayed far above limits.memory-bytes: as a last resort, it closes all connections",
+            metadata: ["connections": "\(connections.count)", "used": "\(used)", "limit": "\(limit)"])
+        loops.evict(connections)
+        return true
     }
 
     private func warnAboutClosing(_ count: Int, startingWith first: ConnectionMemory) {
