@@ -113,13 +113,23 @@ def test_the_request_rate_also_applies_to_http_connections():
         assert [each["data"] for each in page] == taken, "refused messages are not published"
 
 
+def fill_limit(node, count):
+    """Opens `count` WebSockets. It retries, because the node can still count the request that waited for its start."""
+
+    def open_one():
+        with suppress(AssertionError):
+            return raw(node)[0]
+
+    return [eventually("the node accepts a connection", open_one) for _ in range(count)]
+
+
 def test_connections_of_the_node_are_limited():
     with Cluster(1, "--limits-connections", "20") as cluster:
         node = cluster[0]
-        held = [raw(node)[0] for _ in range(20)]
+        held, earlier = fill_limit(node, 20), refused(node, "connections")
         code, fields, body = status(node)
         assert code == 503 and int(fields["retry-after"]) >= 1 and b"CONNECTION_LIMIT" in body
-        assert refused(node, "connections") == 1, "the metrics are still available to an operator"
+        assert refused(node, "connections") == earlier + 1, "the metrics are still available to an operator"
         reset(held.pop())
         eventually("new connections are accepted again", lambda: status(node)[0] == 101)
         for wire in held:
@@ -130,11 +140,11 @@ def test_connections_of_an_address_are_limited():
     flags = ["--limits-connections-per-address", "10", "--limits-exempt-addresses", "192.0.2.0/24"]
     with Cluster(1, *flags) as cluster:
         node = cluster[0]
-        held = [raw(node)[0] for _ in range(10)]
+        held, earlier = fill_limit(node, 10), refused(node, "address")
         code, fields, body = status(node)
         assert code == 503 and int(fields["retry-after"]) >= 1 and b"your address" in body
         assert status(node, "X-Forwarded-For: 203.0.113.5")[0] == 503, "only trusted proxies may set this header"
-        assert refused(node, "address") == 2
+        assert refused(node, "address") == earlier + 2
         reset(held.pop())
         eventually("new connections are accepted again", lambda: status(node)[0] == 101)
         for wire in held:
