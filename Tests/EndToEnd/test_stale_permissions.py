@@ -176,6 +176,20 @@ def test_a_table_that_requires_readers_gets_no_public_row_by_accident(tmp_path, 
         assert "harmless" in seen and "secret" not in seen
 
 
+@pytest.mark.parametrize(("table", "attributes"), [("plain", {"readers": {"users": ["ann"]}}), ("strict", {})])
+def test_the_headers_of_a_deletion_reach_no_reader_whom_another_user_chose(tmp_path, connect_client, table, attributes):
+    rules = 'topics:\n  "strict": {require-readers: true}\n'
+    with Cluster(1, *auth_flags(tmp_path, rules), token=token("root", roles=["admin"])) as (node,):
+        ann, bob = connect_client(node, ANN), connect_client(node, BOB)
+        ann.create(table, kind="table")
+        bob.publish(table, "bait", key="pin", readers=None, ack="stored")
+        with pytest.raises(Refused, match="INVALID_MESSAGE.*a deletion's headers"):
+            ann.publish(table, None, key="pin", headers={"reason": "secret"}, ack="stored", **attributes)
+        ann.publish(table, None, key="pin", headers={"reason": "harmless"}, readers=None, ack="stored")
+        seen = str(bob.history(table))
+        assert "harmless" in seen and "secret" not in seen
+
+
 def test_a_table_that_requires_readers_never_uses_those_that_another_user_chose(tmp_path, connect_client):
     rules = 'topics:\n  "rows": {require-readers: true}\n'
     with Cluster(1, *auth_flags(tmp_path, rules), token=token("root", roles=["admin"])) as (node,):

@@ -128,10 +128,23 @@ package final class PublishValidator {
             let advice = publish.scheduledAt == nil ? "null makes the row public" : "give the schedule readers"
             throw .invalidMessage("table \"\(publish.topic)\" requires \"readers\" in every write (\(advice))")
         }
+        if message.payload == Message.null, !publish.headers.isEmpty, restrictsReaders(publish, in: definition) {
+            throw .invalidMessage(
+                "a deletion's headers go to the row's current readers: remove \"headers\", or set \"readers\" to null"
+            )
+        }
         var draft = RowDraft(
             readers: publish.readers, rights: context.access.rowRights(on: definition, for: principal),
             writer: context.access.isAdmin(principal) ? nil : principal, owner: definition.owner)
         if publish.scheduledAt != nil { draft.scheduleOwner = principal.user }
         return (message, draft)
+    }
+
+    /// Whether the publisher can expect that only the readers whom it names see the write.
+    private func restrictsReaders(_ publish: Command.Publish, in table: TopicDefinition) -> Bool {
+        guard case .changed(let readers) = publish.readers else {
+            return context.access.requiresReaders(in: table.name)
+        }
+        return readers != nil
     }
 }
