@@ -10,12 +10,16 @@ final class HandshakeScheduler {
     private static let excessLimit = Duration.milliseconds(20)
     /// The most that one read adds to ``excess``. A read also seems slow if the system interrupts the thread.
     private static let excessPerRead = Duration.milliseconds(1)
+    /// See ``isSaturated``.
+    private static let trialLimit = Duration.milliseconds(20)
 
     private let pause: LoopPause
     private var queue = HandshakeQueue<NetworkAddress?, TLSThrottle>()
     private var isRunning = false
     /// How much longer than normal decryption the reads have taken since the last pause.
     private var excess = Duration.zero
+    /// Like ``excess``, but the CPU time of the reads that were tried although the scheduler was overloaded.
+    private var trialExcess = Duration.zero
 
     init(pause: LoopPause) {
         self.pause = pause
@@ -24,12 +28,18 @@ final class HandshakeScheduler {
     /// Whether slow reads have used up their time, so that further costly input must wait for the scheduler too.
     fileprivate var isOverloaded: Bool { excess > Self.excessLimit }
 
+    /// Whether input must wait without being tried first. Each trial is short, but thousands of them take seconds.
+    fileprivate var isSaturated: Bool { trialExcess > Self.trialLimit }
+
+    /// Records that a trial took `time` longer than normal decryption. Call it only while ``isOverloaded``.
+    fileprivate func countTrial(_ time: Duration) { trialExcess += max(time, .zero) }
+
     /// Records that a read took `time` longer than normal decryption.
     fileprivate func countExcess(_ time: Duration) {
         // An occasional slow read is not worth a timer.
         let isResetDue = excess > Self.excessPerRead
         excess += min(time, Self.excessPerRead)
-        if !isResetDue, excess > Self.excessPerRead { pause.then { self.excess = .zero } }
+        if !isResetDue, excess > Self.excessPerRead { pause.then { (self.excess, self.trialExcess) = (.zero, .zero) } }
     }
 
     fileprivate func schedule(_ connection: TLSThrottle, from address: NetworkAddress?, isAnswered: Bool) {
@@ -64,7 +74,8 @@ final class HandshakeScheduler {
 ///
 /// Postponing reads is not enough: many connections can each have one expensive read, and SwiftNIO reads all remaining
 /// input when a client closes its side. So while the scheduler is overloaded, costly input is buffered as in the
-/// handshake. It is dropped if the client closes before its turn.
+/// handshake. If there is very much of it, so is all input except for small reads. Buffered input is dropped if the
+/// client closes before its turn.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -81,6 +92,8 @@ final class TLSThrottle: ChannelDuplexHandler {
 
     /// How much input is decrypted between two readings of the clock while the scheduler is overloaded.
     private static let sliceBytes = 2_048
+    /// A read of up to this size is always decrypted at once. It has room for 9 key updates.
+    private static let smallRead = 256
 
     /// A generous estimate of the time to decrypt ordinary records. Key updates take about 75 ns per byte.
     private static func normalTime(for byteCount: Int) -> Duration { .nanoseconds(20_000 + 8 * byteCount) }
@@ -153,7 +166,7 @@ final class TLSThrottle: ChannelDuplexHandler {
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }
-        if scheduler.isOverloaded, bytes.readableBytes > Self.sliceBytes { return decryptWhileCheap(bytes, context) }
+        if scheduler.isOverloaded, bytes.readableBytes > Self.smallRead { return decryptWhileCheap(bytes, context) }
         // `time` includes only the TLS work. NIOSSL passes the decrypted bytes to the next handler later, in
         // `channelReadComplete`.
         let time = Self.time { context.fireChannelRead(data) }
@@ -164,9 +177,17 @@ final class TLSThrottle: ChannelDuplexHandler {
 
     /// Decrypts input in slices. If it turns out to be far costlier than ordinary records, the rest waits for a turn.
     private func decryptWhileCheap(_ bytes: ByteBuffer, _ context: ChannelHandlerContext) {
+        guard !scheduler.isSaturated else {
+            held = bytes
+            return
+        }
         // Use CPU time, so that an interrupted thread does not make an honest client look costly.
         let start = nanoseconds(of: .thread)
         var rest = bytes
+        defer {
+            let normalTime = Self.normalTime(for: bytes.readableBytes - rest.readableBytes)
+            scheduler.countTrial(.nanoseconds(nanoseconds(of: .thread) - start) - normalTime)
+        }
         while isOpen, rest.readableBytes > 0 {
             let allowance = Self.expensiveRead + Self.normalTime(for: bytes.readableBytes - rest.readableBytes) * 2
             guard Duration.nanoseconds(nanoseconds(of: .thread) - start) <= allowance,
