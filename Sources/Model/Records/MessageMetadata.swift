@@ -40,6 +40,7 @@ package struct MessageHeader: Equatable, Sendable {
 /// small.
 package final class MessageMetadata: Equatable, Sendable {
     package let contentType: ContentType
+    private let longNameCount: UInt32
     /// The headers, in the order in which the publisher sent them. A name may occur more than once.
     package let headers: [MessageHeader]
     /// The id of the one session that must not receive the message, whichever node it is connected to; nil if all
@@ -52,11 +53,12 @@ package final class MessageMetadata: Equatable, Sendable {
 
     /// The maximum number of headers in a message.
     package static let headerLimit = 256
-    /// The approximate memory use of a header in addition to its text, in bytes.
-    fileprivate static let headerOverhead = 64
 
     /// The approximate memory that the headers use, in bytes.
-    package var headerMemorySize: Int { headerBytes + headers.count * Self.headerOverhead }
+    package var headerMemorySize: Int { headerBytes + Self.overhead(of: headers.count, longNames: Int(longNameCount)) }
+
+    /// The approximate memory that headers use in addition to their text, in bytes.
+    fileprivate static func overhead(of count: Int, longNames: Int) -> Int { 64 * count + 56 * longNames }
 
     /// Returns nil if the message needs no metadata: it is JSON, has no headers and excludes no session.
     package convenience init?(contentType: ContentType, headers: [MessageHeader] = [], excludedSession: String? = nil) {
@@ -69,6 +71,7 @@ package final class MessageMetadata: Equatable, Sendable {
         self.headers = headers
         self.excludedSession = excludedSession
         headerBytes = headers.byteCount
+        longNameCount = UInt32(clamping: headers.longNameCount)
     }
 
     /// Returns the size of the headers as MQTT properties, in bytes. Every MQTT subscriber needs this number, and
@@ -122,5 +125,8 @@ extension [MessageHeader] {
     package var byteCount: Int { reduce(0) { $0 + $1.name.utf8.count + $1.value.count } }
 
     /// The approximate memory that the headers use, in bytes.
-    package var memorySize: Int { byteCount + count * MessageMetadata.headerOverhead }
+    package var memorySize: Int { byteCount + MessageMetadata.overhead(of: count, longNames: longNameCount) }
+
+    /// The number of names that need a block of their own, because they do not fit into a `String`.
+    fileprivate var longNameCount: Int { count { $0.name.utf8.count > 15 } }
 }
