@@ -223,6 +223,18 @@ extension Log {
         markDead(dropped)
         guard isNew else { return }
         ringUsage.append(key, owner: owner, sequence: sequenced.sequence, change: change)
+        dropExcessFromRings()
+    }
+
+    /// Drops up to 512 KiB from the history of memory topics, if the node is short of memory. Returns false once the
+    /// history has its smallest size.
+    package mutating func shrinkHistory() -> Bool {
+        guard ringUsage.lowerLimit(by: 512 << 10) else { return false }
+        dropExcessFromRings()
+        return true
+    }
+
+    private mutating func dropExcessFromRings() {
         while let oldest = ringUsage.popExcess() {
             if let topic = topics.topic(startingWith: oldest) { dropFromRing(topic) }
         }

@@ -17,6 +17,8 @@ struct LogLoop: ~Copyable {
     private var hasPostponedSurveys = false
     /// The running pass of a defragmentation, and at most one that waits.
     private var defragmentations: [DefragmentationPass] = []
+    /// Whether the log is dropping the history of memory topics, to free memory.
+    private var isShrinkingHistory = false
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
@@ -89,6 +91,7 @@ struct LogLoop: ~Copyable {
         if log.isShortOfSpace { stall(.full) }
         while !isClosing {
             log.setShortOfMemory(observer.isShortOfMemory)
+            isShrinkingHistory = observer.isFarAboveMemoryLimit && log.shrinkHistory()
             ProcessHeap.setThreadCache(isOff: observer.isShortOfMemory)
             checkIndex(mayHaveShrunk: false)
             let now = clocks().monotonic
@@ -143,7 +146,7 @@ struct LogLoop: ~Copyable {
     }
 
     private mutating func continueDefragmentation() {
-        guard var pass = defragmentations.first else { return }
+        guard !isShrinkingHistory, var pass = defragmentations.first else { return }
         let hasMore: Bool = RecordCopier.withCopying { log.defragment(&pass, using: $0) }
         if hasMore { defragmentations[0] = pass } else { defragmentations.removeFirst() }
     }
@@ -172,7 +175,7 @@ struct LogLoop: ~Copyable {
         guard !reads.hasReady, !hasPostponedSurveys, defragmentations.isEmpty, indexBudget?.isMeasuring != true else {
             return now
         }
-        if pausedSweep != nil { return now }
+        if pausedSweep != nil || isShrinkingHistory { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }

@@ -10,12 +10,15 @@ package protocol LogObserver: Sendable {
     var isAnyNodeShortOfMemory: Bool { get }
     /// Whether this node is short of memory. It must be fast too.
     var isShortOfMemory: Bool { get }
+    /// Whether this node's shortage is ``ShortageSeverity/medium`` or worse. It must be fast too.
+    var isFarAboveMemoryLimit: Bool { get }
 }
 
 extension LogObserver {
     /// By default, nodes have no memory limit.
     package var isAnyNodeShortOfMemory: Bool { false }
     package var isShortOfMemory: Bool { false }
+    package var isFarAboveMemoryLimit: Bool { false }
 }
 
 /// Runs the node's log on its own thread. More threads do the slow disk work: one syncs, one compacts, and one reads

@@ -27,6 +27,8 @@ final class LogMonitor: LogObserver {
 
     var isShortOfMemory: Bool { ledger.isShortOfMemory.load(ordering: .relaxed) }
 
+    var isFarAboveMemoryLimit: Bool { ledger.isFarAboveMemoryLimit.load(ordering: .relaxed) }
+
     var isAnyNodeShortOfMemory: Bool { ledger.isAnyNodeShortOfMemory }
 
     /// Counters of damage and repairs in the log. `pending` is the number of damaged ranges that may still be repaired.

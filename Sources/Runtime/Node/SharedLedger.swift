@@ -65,6 +65,8 @@ package final class SharedLedger: Sendable {
     private let peerShortageNumber = Atomic<UInt64>(0)
     /// See ``ReplicaLedger/isShortOfMemory``. The log thread reads it in every iteration.
     let isShortOfMemory = Atomic(false)
+    /// See ``LogObserver/isFarAboveMemoryLimit``.
+    let isFarAboveMemoryLimit = Atomic(false)
 
     /// How often the settings of one owner's topics may change while the disk is full. Further changes are refused.
     private static let fullDiskChangeLimit = 1_000
@@ -150,6 +152,7 @@ package final class SharedLedger: Sendable {
             state.sequencer.setShortageSeverity(max(state.severities.own, state.severities.ofPeers))
         }
         isShortOfMemory.store(severity != nil, ordering: .relaxed)
+        isFarAboveMemoryLimit.store((severity ?? .low) >= .medium, ordering: .relaxed)
     }
 
     /// Sets the worst shortage of memory among the other nodes; nil if there is none. In a shortage, this node limits

@@ -387,6 +387,24 @@ struct RetentionTests {
         #expect(log.memoryBytes > 30_000)
     }
 
+    @Test("shrinks the history of memory topics only in a shortage, and keeps it small until that ends")
+    mutating func shrinkingHistory() throws {
+        var settings = LogSettings()
+        settings.ringsBytes = 40_000
+        var log = try Log.open(storage, settings: settings).log
+        try log.append([author.creation(durability: .memory)])
+        try log.append((0..<500).map { _ in author.message(isOfMemory: true) })
+        var steps: [Bool] = [log.shrinkHistory()]
+        log.setShortOfMemory(true)
+        #expect(log.memoryBytes > 30_000)
+        steps += [log.shrinkHistory(), log.shrinkHistory()]
+        #expect(steps == [false, true, false])
+        #expect((1_250...2_500).contains(log.memoryBytes))
+        log.setShortOfMemory(true)
+        try log.append((0..<500).map { _ in author.message(isOfMemory: true) })
+        #expect((1_250...2_500).contains(log.memoryBytes))
+    }
+
     @Test("keeps the messages of a memory topic when another user fills the memory")
     mutating func fairEviction() throws {
         var settings = LogSettings()

@@ -65,7 +65,16 @@ package struct RingUsage: Sendable {
     /// In a shortage, the ring buffers stop growing, because peers keep sending messages. They may still fill a
     /// sixteenth of the limit.
     mutating func setShortOfMemory(_ isShort: Bool) {
-        limitInShortage = isShort ? limitInShortage ?? max(bytes, limit / 16) : nil
+        limitInShortage = isShort ? limitInShortage ?? max(bytes, lowestLimit) : nil
+    }
+
+    private var lowestLimit: Int { limit / 16 }
+
+    /// Lowers the limit by `step` bytes, for the rest of the shortage. Returns false if it cannot be any lower.
+    mutating func lowerLimit(by step: Int) -> Bool {
+        guard let current = limitInShortage, current > lowestLimit else { return false }
+        limitInShortage = max(min(current, bytes) - step, lowestLimit)
+        return true
     }
 
     /// Records the arrival of a new message in a topic of `owner`.
