@@ -17,7 +17,9 @@ package struct HeldNames: Sendable {
     }
 
     /// The soft limit on holds. Beyond it, only owners with few holds get more. No hold ends early to make room.
-    package static let limit = 16_384
+    package static let limit = 32_768
+    /// The limit on the holds of one owner. It leaves as many for the others.
+    package static let ownerLimit = limit / 2
 
     private let duration: Duration
     private var holds: [NameHold.Digest: NameHold] = [:]
@@ -47,8 +49,9 @@ package struct HeldNames: Sendable {
         }
         guard protects(topic) else { return }
         let hold = NameHold(topic, deletedAt: time.milliseconds == 0 ? now : min(time, now))
-        let room: Int = Self.limit + reserve(beyond: Self.limit, forUserWith: counts[hold.owner] ?? 0)
-        if order.count < room, !hasExpired(hold, at: now) { append(hold) }
+        let count: Int = counts[hold.owner] ?? 0
+        let room: Int = Self.limit + reserve(beyond: Self.limit, forUserWith: count)
+        if count < Self.ownerLimit, order.count < room, !hasExpired(hold, at: now) { append(hold) }
     }
 
     /// Whether a new topic may have its name.

@@ -91,4 +91,12 @@ final class HeldNamesTests {
         try delete("again", of: "eve", at: 60)
         #expect(try isFree("again", at: 61) == false)
     }
+
+    @Test("keeps holding the names of a busy owner after another user's flood")
+    func floodBesideBusyOwner() throws {
+        for number in 0..<2_000 { try delete("session/\(number)") }
+        for _ in 0..<2 * HeldNames.limit { try delete("junk", of: "eve") }
+        try delete("after")
+        #expect(try isFree("after") == false)
+    }
 }
