@@ -47,6 +47,18 @@ struct DelayLimitTests {
         #expect(deliver(after: .seconds(5)) == (0..<90).map { "\($0)" })
     }
 
+    @Test("closes the wildcard subscribers of a changing topic only if they own it", arguments: ["alice", "bob"])
+    func topicChanges(user: String) {
+        subscribe(0..<100, as: user, to: "+")
+        subscribe(100..<110, as: "ada", to: "+")
+        for number in 0..<4_000 {
+            let mask: PermissionMask = number.isMultiple(of: 2) ? .ownerOnly : .standard
+            _ = bench.ledger.changeTopic(topic("t"), retention: nil, permission: mask)
+        }
+        let expected: [String] = user == "alice" ? (0..<100).map { "\($0)" } : []
+        #expect(deliver(after: .seconds(5)) == expected)
+    }
+
     @Test("closes nothing before the limit")
     func shortDelay() {
         subscribe(0..<100, as: "bob")

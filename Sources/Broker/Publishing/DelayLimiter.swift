@@ -1,6 +1,7 @@
 import Model
 
-/// Disconnects a user who delays an event loop for too long with messages to that user's own connections.
+/// Disconnects a user who delays an event loop for too long with messages to that user's own connections. Changes
+/// to a topic count like messages of its owner.
 ///
 /// This is the last resort after ``DeliveryLag``, which postpones only some kinds of subscribers. This type measures
 /// time, and finds the cause by sampling the messages in proportion to their work.
@@ -30,7 +31,19 @@ final class DelayLimiter {
     }
 
     /// Counts the work that a message has caused. Call this if more records are waiting.
-    func count(_ steps: Int, for message: Message, at sequence: UInt64, in topic: TopicIndex, _ turn: inout Turn) {
+    func count(_ steps: Int, for message: Message, at sequence: UInt64, _ turn: inout Turn) {
+        count(steps, by: message.publisher, in: message.topic, isTopicChange: false, at: sequence, &turn)
+    }
+
+    /// Counts the work that creating, changing or deleting a topic has caused. Call this if more records are waiting.
+    func count(_ steps: Int, for transition: TopicTransition, at sequence: UInt64, _ turn: inout Turn) {
+        guard let owner = (transition.after ?? transition.before)?.owner else { return }
+        count(steps, by: owner, in: transition.name, isTopicChange: true, at: sequence, &turn)
+    }
+
+    private func count(
+        _ steps: Int, by user: String, in name: TopicName, isTopicChange: Bool, at sequence: UInt64, _ turn: inout Turn
+    ) {
         guard let limit = context.settings.lag.delayLimit else { return }
         let now = turn.now.monotonic
         if sequence >= mark.sequence {
@@ -46,10 +59,14 @@ final class DelayLimiter {
         var chance = RandomSource(seed: UInt64(truncatingIfNeeded: now.nanoseconds) ^ sequence)
         sampleInterval = Int.random(in: 1...2 * Self.stepsPerSample, using: &chance)
         let sampled = exchange(&stepsSinceSample, with: 0)
-        let own = ownReceivers(of: message, in: topic, &turn)
-        guard !own.isEmpty else { return }
-        let blamed = blame[message.publisher, default: 0] + sampled
-        blame[message.publisher] = blamed
+        // Anonymous clients share a name, but have nothing to do with each other. They are not listed by user.
+        guard context.sessions.count(of: user) > 0 else { return }
+        var receivers = receivers(ofMessageIn: name, &turn)
+        if isTopicChange { receivers = wildcardSubscribers(of: name, &turn).union(receivers).sorted() }
+        let own = receivers.filter { context.sessions[$0].principal.user == user }
+        guard 2 * own.count > receivers.count else { return }
+        let blamed = blame[user, default: 0] + sampled
+        blame[user] = blamed
         guard now - mark.time >= limit, blamed >= context.settings.lag.steps, 2 * blamed > totalSteps else { return }
         for sessionIndex in own where !context.isEvicted(sessionIndex) {
             context.counters[.delayingConnections] += 1
@@ -57,18 +74,29 @@ final class DelayLimiter {
         }
     }
 
-    /// The sessions of a message's publisher that get it live or through a consumer. The result is empty unless they
-    /// are most of its receivers.
-    private func ownReceivers(of message: Message, in topic: TopicIndex, _ turn: inout Turn) -> [SessionIndex] {
-        // Anonymous clients share a name, but have nothing to do with each other. They are not listed by user.
-        guard context.sessions.count(of: message.publisher) > 0 else { return [] }
+    /// The sessions that get a topic's messages live or through a consumer.
+    private func receivers(ofMessageIn name: TopicName, _ turn: inout Turn) -> [SessionIndex] {
+        let matching = turn.countingSteps { consumers.receivers(ofMessageIn: name, steps: &$0) }
+        turn.countUpdates(matching.count)
+        let sessions = matching.compactMap { context.session(of: $0) }
+        guard let topic = context.topics.index(of: name) else { return sessions }
+        turn.countUpdates(context.topics[topic].followerCount)
         let followers = context.topics[topic].followers {
             context.sessions[ifOpen: $0]?.isClosed == false && context.sessions[$0].feeds[topic]?.reading == nil
         }
-        let matching = turn.countingSteps { consumers.receivers(ofMessageIn: message.topic, steps: &$0) }
-        let receivers = followers + matching.compactMap { context.session(of: $0) }
-        turn.countUpdates(context.topics[topic].followerCount + matching.count)
-        let own = receivers.filter { context.sessions[$0].principal.user == message.publisher }
-        return 2 * own.count > receivers.count ? own : []
+        return followers + sessions
+    }
+
+    /// The sessions with a wildcard that matches a name, even if the topic is deleted or they may not read it.
+    private func wildcardSubscribers(of name: TopicName, _ turn: inout Turn) -> Set<SessionIndex> {
+        let matches = turn.countingSteps { context.subscriptions.wildcards(matching: name, steps: &$0) }
+        var sessions: Set<SessionIndex> = []
+        for (_, subscribers) in matches {
+            for connection in subscribers {
+                turn.countUpdates(1)
+                if let sessionIndex = context.sessions.index(of: connection) { sessions.insert(sessionIndex) }
+            }
+        }
+        return sessions
     }
 }

@@ -108,7 +108,14 @@ final class Deliverer: RecordDeliverer {
             guard item.sequence > context.topics.deliveredThrough else { continue }
             if item.sequence < lag.overloadEnd { postponeKnownUsers(before: item, &turn) }
             context.topics.deliveredThrough = item.sequence
-            if let transition = item.transition { topicUpdater.apply(transition, &turn) }
+            if let transition = item.transition {
+                let servedBefore = turn.servedReceivers
+                topicUpdater.apply(transition, &turn)
+                let steps = turn.servedReceivers - servedBefore
+                if steps >= DelayLimiter.leastSteps, next < batch.count || backlog.hasMoreInMailbox {
+                    delayLimiter.count(steps, for: transition, at: item.sequence, &turn)
+                }
+            }
             guard let message = item.record.message, let topic = context.topics.indexWithoutCopying(of: message.topic),
                 context.topics[topic].definition.generation == message.generation
             else { continue }
@@ -120,7 +127,7 @@ final class Deliverer: RecordDeliverer {
             }
             let steps = max(checks, turn.servedReceivers - servedBefore)
             if steps >= DelayLimiter.leastSteps, next < batch.count || backlog.hasMoreInMailbox {
-                delayLimiter.count(steps, for: message, at: item.sequence, in: topic, &turn)
+                delayLimiter.count(steps, for: message, at: item.sequence, &turn)
             }
             if checks > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
