@@ -7,6 +7,7 @@ import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
+from crowd import despite_eviction
 from live import live
 from test_floods import frames, send_together
 from test_memory_shares import EVE, ROOT, fill
@@ -139,3 +140,28 @@ def test_writes_between_messages_do_not_fragment_a_full_node(tmp_path):
             usage.append(memory(small, "RssAnon"))
         # The first round fills the node's buffers.
         eventually("the node has hardly grown", lambda: memory(small, "RssAnon") < usage[0] + 0.07 * limit)
+
+
+def test_a_node_far_above_its_limit_drops_the_history_of_memory_topics(tmp_path):
+    limit = 64 * MEBIBYTE
+    cluster = Cluster(2, *auth_flags(tmp_path, "loops: 1\n"), token=ROOT)
+    large, small = cluster.nodes
+    # With this much memory, the node allows enough new topics to take its peer far above the limit.
+    large.flags += ["--limits-memory-bytes", str(256 * limit)]
+    small.flags += ["--limits-memory-bytes", str(limit)]
+
+    def has_history(topic):
+        status, page = despite_eviction(small, lambda: small.call("GET", f"/api/v1/topics/{topic}/messages?limit=1"))
+        assert status == 200, page
+        return bool(page["data"]["messages"])
+
+    with cluster:
+        with live(small, ROOT) as client:
+            for topic in ("old", "middle", "new"):
+                client.create(topic, durability="memory")
+                for _ in range(100):
+                    client.publish(topic, block("", 5_000))
+        assert has_history("old")
+        fill(large, EVE, "create-topic", {"topicName": "%0220d"})
+        eventually("the oldest messages are gone", lambda: not has_history("old"))
+        assert has_history("new")
