@@ -1,8 +1,10 @@
 """Tests what users can read while nodes disagree about a topic, and afterwards."""
 
+from contextlib import closing
 
 import pytest
 
+import mqtt
 from cluster import Cluster, eventually
 from live import Refused
 from tokens import auth_flags, token
@@ -188,6 +190,17 @@ def test_the_headers_of_a_deletion_reach_no_reader_whom_another_user_chose(tmp_p
         ann.publish(table, None, key="pin", headers={"reason": "harmless"}, readers=None, ack="stored")
         seen = str(bob.history(table))
         assert "harmless" in seen and "secret" not in seen
+
+
+def test_an_mqtt_client_can_delete_a_row_of_a_table_that_requires_readers(tmp_path, connect_client):
+    (tmp_path / "roost.yaml").write_text('topics:\n  "rows": {require-readers: true}\n')
+    with Cluster(1, "--config", str(tmp_path / "roost.yaml")) as (node,), closing(mqtt.Client(node)) as device:
+        client = connect_client(node)
+        client.create("rows", kind="table")
+        client.publish("rows", 1, key="pin", readers=None, ack="stored")
+        client.subscribe("rows")
+        device.send(device.packets.publish("rows", b'{"id":"pin","attributes":null}'))
+        assert client.event()["event"] == "delete"
 
 
 def test_a_table_that_requires_readers_never_uses_those_that_another_user_chose(tmp_path, connect_client):

@@ -128,7 +128,10 @@ package final class PublishValidator {
             let advice = publish.scheduledAt == nil ? "null makes the row public" : "give the schedule readers"
             throw .invalidMessage("table \"\(publish.topic)\" requires \"readers\" in every write (\(advice))")
         }
-        if message.payload == Message.null, !publish.headers.isEmpty, restrictsReaders(publish, in: definition) {
+        // Reserved headers do not count, because some protocols add them to every message.
+        if message.payload == Message.null, publish.headers.contains(where: { !$0.isReserved }),
+            restrictsReaders(publish, in: definition)
+        {
             throw .invalidMessage(
                 "a deletion's headers go to the row's current readers: remove \"headers\", or set \"readers\" to null"
             )
