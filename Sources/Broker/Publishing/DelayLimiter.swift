@@ -7,7 +7,8 @@ import Model
 /// time, and finds the cause by sampling the messages in proportion to their work.
 ///
 /// The user must be both the publisher and most of the receivers. Otherwise, a publisher could get other users'
-/// subscribers disconnected, or a subscriber another user's publisher.
+/// subscribers disconnected, or a subscriber another user's publisher. A topic's record does not say who has changed
+/// it, so a user who may change another user's topics can still get that owner disconnected.
 final class DelayLimiter {
     /// A message that causes less work than this is not counted. The unit is the step of ``DeliveryLag``.
     static let leastSteps = 16
@@ -62,13 +63,13 @@ final class DelayLimiter {
         // Anonymous clients share a name, but have nothing to do with each other. They are not listed by user.
         guard context.sessions.count(of: user) > 0 else { return }
         var receivers = receivers(ofMessageIn: name, &turn)
-        if isTopicChange { receivers = wildcardSubscribers(of: name, &turn).union(receivers).sorted() }
+        if isTopicChange { receivers += wildcardSubscribers(of: name, &turn) }
         let own = receivers.filter { context.sessions[$0].principal.user == user }
         guard 2 * own.count > receivers.count else { return }
         let blamed = blame[user, default: 0] + sampled
         blame[user] = blamed
         guard now - mark.time >= limit, blamed >= context.settings.lag.steps, 2 * blamed > totalSteps else { return }
-        for sessionIndex in own where !context.isEvicted(sessionIndex) {
+        for sessionIndex in own.sorted() where !context.isEvicted(sessionIndex) {
             context.counters[.delayingConnections] += 1
             context.evict(context.sessions[sessionIndex].connection, because: .delay, &turn)
         }
@@ -87,14 +88,15 @@ final class DelayLimiter {
         return followers + sessions
     }
 
-    /// The sessions with a wildcard that matches a name, even if the topic is deleted or they may not read it.
-    private func wildcardSubscribers(of name: TopicName, _ turn: inout Turn) -> Set<SessionIndex> {
+    /// The sessions whose wildcards match a name, even if the topic is deleted or they may not read it. A session is
+    /// listed once for each of these wildcards, because each one causes work.
+    private func wildcardSubscribers(of name: TopicName, _ turn: inout Turn) -> [SessionIndex] {
         let matches = turn.countingSteps { context.subscriptions.wildcards(matching: name, steps: &$0) }
-        var sessions: Set<SessionIndex> = []
+        var sessions: [SessionIndex] = []
         for (_, subscribers) in matches {
             for connection in subscribers {
                 turn.countUpdates(1)
-                if let sessionIndex = context.sessions.index(of: connection) { sessions.insert(sessionIndex) }
+                if let sessionIndex = context.sessions.index(of: connection) { sessions.append(sessionIndex) }
             }
         }
         return sessions
