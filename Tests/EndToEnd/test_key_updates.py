@@ -6,15 +6,15 @@ import socket
 import ssl
 import struct
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
 from certificates import needs_openssl
 from cluster import LIMIT, eventually
-from crowd import raise_own_limit, raw
+from crowd import address, raise_own_limit, raw
 from test_busy_loop import stopped
-from test_floods import dial
 from test_tls import Secure
 from wire import masked
 
@@ -58,9 +58,10 @@ class Server:
         (self.node,) = stack.enter_context(self.secure.cluster)
         self.node.call("POST", "/api/v1/topics", {"name": "open"})
 
-    def subscribe(self):
+    def subscribe(self, source="127.0.0.1"):
         def connect(_):
-            return self.context.wrap_socket(dial(self.secure.address), server_hostname="127.0.0.1")
+            plain = socket.create_connection(address(SimpleNamespace(front=self.secure.address)), LIMIT, (source, 0))
+            return self.context.wrap_socket(plain, server_hostname="127.0.0.1")
 
         return raw(self.node, "/live?topics=open", dial=connect)
 
@@ -96,7 +97,7 @@ def test_input_with_many_key_updates_needs_a_turn(server, closes):
         return sum(server.has_topic(f"t{number}") for number in range(COUNT))
 
     inputs = [server.prepare(between_key_updates(create_topic(f"t{number}"))) for number in range(COUNT)]
-    honest, _ = map(server.stack.enter_context, server.subscribe())
+    honest, _ = map(server.stack.enter_context, server.subscribe(source="127.0.0.2"))
     server.await_subscribers(COUNT + 1)
     # The loop must find all input at once, however slowly this process runs.
     with stopped(server.node):

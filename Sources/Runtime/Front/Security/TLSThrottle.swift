@@ -10,16 +10,16 @@ final class HandshakeScheduler {
     private static let excessLimit = Duration.milliseconds(20)
     /// The most that one read adds to ``excess``. A read also seems slow if the system interrupts the thread.
     private static let excessPerRead = Duration.milliseconds(1)
-    /// See ``isSaturated``.
-    private static let trialLimit = Duration.milliseconds(20)
+    /// See ``allowsTrial(for:)``.
+    private static let trialLimit = Duration.milliseconds(5)
 
     private let pause: LoopPause
     private var queue = HandshakeQueue<NetworkAddress?, TLSThrottle>()
     private var isRunning = false
     /// How much longer than normal decryption the reads have taken since the last pause.
     private var excess = Duration.zero
-    /// Like ``excess``, but the CPU time of the reads that were tried although the scheduler was overloaded.
-    private var trialExcess = Duration.zero
+    /// Like ``excess``, but the CPU time of each address's reads that were tried while the scheduler was overloaded.
+    private var trialExcess: [NetworkAddress?: Duration] = [:]
 
     init(pause: LoopPause) {
         self.pause = pause
@@ -28,18 +28,23 @@ final class HandshakeScheduler {
     /// Whether slow reads have used up their time, so that further costly input must wait for the scheduler too.
     fileprivate var isOverloaded: Bool { excess > Self.excessLimit }
 
-    /// Whether input must wait without being tried first. Each trial is short, but thousands of them take seconds.
-    fileprivate var isSaturated: Bool { trialExcess > Self.trialLimit }
+    /// Whether input from an address may be tried before it has to wait. Each trial is short, but thousands of them
+    /// take seconds.
+    fileprivate func allowsTrial(for address: NetworkAddress?) -> Bool {
+        trialExcess[address, default: .zero] <= Self.trialLimit
+    }
 
     /// Records that a trial took `time` longer than normal decryption. Call it only while ``isOverloaded``.
-    fileprivate func countTrial(_ time: Duration) { trialExcess += max(time, .zero) }
+    fileprivate func countTrial(_ time: Duration, for address: NetworkAddress?) {
+        if time > .zero { trialExcess[address, default: .zero] += time }
+    }
 
     /// Records that a read took `time` longer than normal decryption.
     fileprivate func countExcess(_ time: Duration) {
         // An occasional slow read is not worth a timer.
         let isResetDue = excess > Self.excessPerRead
         excess += min(time, Self.excessPerRead)
-        if !isResetDue, excess > Self.excessPerRead { pause.then { (self.excess, self.trialExcess) = (.zero, .zero) } }
+        if !isResetDue, excess > Self.excessPerRead { pause.then { (self.excess, self.trialExcess) = (.zero, [:]) } }
     }
 
     fileprivate func schedule(_ connection: TLSThrottle, from address: NetworkAddress?, isAnswered: Bool) {
@@ -74,8 +79,8 @@ final class HandshakeScheduler {
 ///
 /// Postponing reads is not enough: many connections can each have one expensive read, and SwiftNIO reads all remaining
 /// input when a client closes its side. So while the scheduler is overloaded, costly input is buffered as in the
-/// handshake. If there is very much of it, so is all input except for small reads. Buffered input is dropped if the
-/// client closes before its turn.
+/// handshake. If one address sends much of it, so is all its input except for small reads. Buffered input is dropped if
+/// the client closes before its turn.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -177,7 +182,7 @@ final class TLSThrottle: ChannelDuplexHandler {
 
     /// Decrypts input in slices. If it turns out to be far costlier than ordinary records, the rest waits for a turn.
     private func decryptWhileCheap(_ bytes: ByteBuffer, _ context: ChannelHandlerContext) {
-        guard !scheduler.isSaturated else {
+        guard scheduler.allowsTrial(for: address) else {
             held = bytes
             return
         }
@@ -186,7 +191,7 @@ final class TLSThrottle: ChannelDuplexHandler {
         var rest = bytes
         defer {
             let normalTime = Self.normalTime(for: bytes.readableBytes - rest.readableBytes)
-            scheduler.countTrial(.nanoseconds(nanoseconds(of: .thread) - start) - normalTime)
+            scheduler.countTrial(.nanoseconds(nanoseconds(of: .thread) - start) - normalTime, for: address)
         }
         while isOpen, rest.readableBytes > 0 {
             let allowance = Self.expensiveRead + Self.normalTime(for: bytes.readableBytes - rest.readableBytes) * 2
