@@ -143,11 +143,13 @@ def test_a_message_for_a_private_topic_does_not_go_to_its_escaped_twin(guarded, 
     assert eve.history(twin) == [] if has_twin else guarded.call("GET", path(twin))[0] == 404
 
 
-def test_another_spelling_of_a_private_name_creates_no_public_topic(guarded, connect_client, topic):
+@pytest.mark.parametrize("accents", [1, 90], ids=["short", "too long for a name"])
+def test_another_spelling_of_a_private_name_creates_no_public_topic(guarded, connect_client, topic, accents):
     ann = token("ann", ["user"])
-    connect_client(guarded, ann).create(f"{topic}/priv\u00e9", permission=OWNER_ONLY)
-    assert Client(guarded, password=ann).publish(f"{topic}/prive\u0301", b'"secret"') == 0x83
-    assert guarded.call("GET", path(f"{topic}/prive%CC%81"))[0] == 404
+    owner = connect_client(guarded, ann)
+    owner.create(f"{topic}/" + "\u00e9" * accents, permission=OWNER_ONLY)
+    assert Client(guarded, password=ann).publish(f"{topic}/" + "e\u0301" * accents, b'"secret"') == 0x83
+    assert len(owner.ask("list-topic", filter=f"{topic}/#")["topics"]) == 1
 
 
 def test_the_update_of_a_private_row_does_not_go_to_the_twin_of_its_table(guarded, connect_client, topic):

@@ -136,7 +136,7 @@ struct CentrifugoChannel {
         publish.createsTopic = topicDefaults(isOwnedByUser: settings.usesRoles, isNamedByBackend: isFromBackend)
         publish.headers = headers
         // Only plain channels share their names with ordinary topics. `a%23` is not a misspelling of the channel `a#`.
-        if isPlain, !topic.text.hasSameBytes(as: name), let literal = try? TopicName(name),
+        if isPlain, !topic.text.hasSameBytes(as: name), let literal = TopicName(anySpelling: name),
             (try? Self(Self.name(of: literal), settings))?.isPlain == true
         {
             publish.twin = literal

@@ -32,7 +32,9 @@ extension Command.Publish {
         contentType = ContentType(detecting: payload)
         createsTopic = settings.topicDefaults
         acceptsMemoryTopic = true
-        if !name.text.hasSameBytes(as: packet.topic), let literal = try? TopicName(packet.topic) { twin = literal }
+        if !name.text.hasSameBytes(as: packet.topic), let literal = TopicName(anySpelling: packet.topic) {
+            twin = literal
+        }
         headers = [MessageHeader(name: MQTTHeader.qos, value: [packet.qos.rawValue])]
         if packet.isRetained { headers.append(RetainedMessage.marker) }
         if name.isShortened { headers.append(MessageHeader(name: MQTTHeader.name, value: Array(packet.topic.utf8))) }

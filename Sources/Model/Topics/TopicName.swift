@@ -14,6 +14,13 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
         self.init(checked: text)
     }
 
+    /// The name that `text` spells, even if only its normal form is short enough; nil if there is no such name.
+    package init?(anySpelling text: String) {
+        // Normalizing is slow, and never shortens text to less than a quarter.
+        let needsNormalizing = (Self.maximumLength + 1...4 * Self.maximumLength).contains(text.utf8.count)
+        try? self.init(needsNormalizing ? String(decoding: text.composedBytes, as: UTF8.self) : text)
+    }
+
     /// Creates a name from text that is already validated.
     fileprivate init(checked text: String) { spelling = Spelling(text) }
 
