@@ -137,8 +137,10 @@ extension Replication {
     /// - ``LaneFrame/pauseCredit``: the disk keeps up, but too many records are waiting to be delivered.
     private func credit(on index: LaneIndex, ledger: any ReplicaLedger) -> UInt64 {
         guard isAccepting, lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
-        let limit = ledger.isShortOfMemory ? settings.unsyncedBytesInShortage : settings.unsyncedBytes
-        let bytes = min(settings.windowBytes, limit - syncedRecords.unsyncedBytes)
+        let isShort = ledger.isShortOfMemory
+        let limit = isShort ? settings.unsyncedBytesInShortage : settings.unsyncedBytes
+        let window = isShort ? settings.windowBytesInShortage : settings.windowBytes
+        let bytes = min(window, limit - syncedRecords.unsyncedBytes)
         guard bytes > 0 else { return 0 }
         guard ledger.hasRoom else { return LaneFrame.pauseCredit }
         // `pauseCredit` is a reserved value that tells the peer to pause. A real byte count must be larger than that.

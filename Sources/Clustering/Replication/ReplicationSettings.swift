@@ -14,6 +14,9 @@ package struct ReplicationSettings: Sendable {
     package var frameLimit = 2 * 1_024 * 1_024 - 64
     /// The maximum number of bytes in flight to a peer.
     package var windowBytes = 4 * 1_024 * 1_024
+    /// The most that a peer may have in flight while this node is short of memory. A decoded record with many small
+    /// headers takes about seven times its encoded size.
+    var windowBytesInShortage: Int { windowBytes / 8 }
     /// The size in bytes of the buffer that holds this node's newest records. Peers that are almost up to date are
     /// served from it instead of from the log. The encoded form of the last few records takes up to
     /// ``EncodedRecords/byteLimit`` on top of this.

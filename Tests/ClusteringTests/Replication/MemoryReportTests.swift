@@ -31,6 +31,15 @@ struct MemoryReportTests {
         #expect(bench.right.shortages.isEmpty)
     }
 
+    @Test("lets a peer send less at once", arguments: [(false, 4 << 20), (true, 512 << 10)] as [(Bool, UInt64)])
+    mutating func credit(isShort: Bool, expected: UInt64) throws {
+        var bench = LaneBench()
+        bench.right.ledger.isShortOfMemory = isShort
+        run(&bench, seconds: 1)
+        bench.right.advance(to: now + .milliseconds(500))
+        #expect(try LaneFrame.decode(try #require(bench.right.frames.last)).credit == expected)
+    }
+
     @Test("stops limiting its last peer after it is removed from the cluster")
     mutating func removed() throws {
         var bench = LaneBench()
