@@ -61,6 +61,7 @@ class Server:
     def subscribe(self, source="127.0.0.1"):
         def connect(_):
             plain = socket.create_connection(address(SimpleNamespace(front=self.secure.address)), LIMIT, (source, 0))
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             return self.context.wrap_socket(plain, server_hostname="127.0.0.1")
 
         return raw(self.node, "/live?topics=open", dial=connect)
