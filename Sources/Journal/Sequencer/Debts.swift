@@ -23,3 +23,20 @@ struct Debts<Account: Hashable & Sendable>: Sendable {
         pruningCount = 2 * ends.count + 1_024
     }
 }
+
+/// A *daily share* is a number of bytes that an account may use at once, and again every day.
+extension Debts {
+    private static var day: Duration { .seconds(86_400) }
+
+    /// Whether the account has used up this many daily shares.
+    func hasUsed(dailyShares count: Int, _ account: Account, at now: WallTime) -> Bool {
+        owes(account, atLeast: Self.day * count, at: now)
+    }
+
+    /// Counts `bytes`, but at most one whole share. `share` must be above 0.
+    mutating func charge(_ bytes: Int, ofDailyShare share: Int, to account: Account, at now: WallTime) {
+        // Debts count in milliseconds. Round up, or small amounts of a large share would be free.
+        let milliseconds = (Double(Self.day.milliseconds) * Double(min(share, bytes)) / Double(share)).rounded(.up)
+        charge(.milliseconds(Int64(milliseconds)), to: account, at: now)
+    }
+}

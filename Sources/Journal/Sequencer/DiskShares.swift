@@ -13,7 +13,6 @@ package struct DiskShares: Sendable {
     private static let divisors = (messages: 16, others: 256)
     /// The smallest share in bytes. Even on a full disk, users must be able to shorten the retention of their topics.
     private static let smallestShare = 1 << 20
-    private static let day: Duration = .seconds(86_400)
 
     /// The free space in bytes while the disk is low on space. Nil at other times, when all writes are allowed.
     package var freeBytesInShortage: Int?
@@ -26,7 +25,7 @@ package struct DiskShares: Sendable {
     /// - Parameter isRetry: whether the write repeats a stored message. Its publisher must be able to learn that the
     ///   original was stored, so it may use a second share.
     package func allows(_ account: DiskAccount, isRetry: Bool = false, at now: WallTime) -> Bool {
-        freeBytesInShortage == nil || !debts.owes(account, atLeast: isRetry ? Self.day * 2 : Self.day, at: now)
+        freeBytesInShortage == nil || !debts.hasUsed(dailyShares: isRetry ? 2 : 1, account, at: now)
     }
 
     /// Counts a record with this many bytes of variable-size data.
@@ -34,10 +33,7 @@ package struct DiskShares: Sendable {
         guard let freeBytes = freeBytesInShortage else { return }
         let divisor = account.purpose == .messages ? Self.divisors.messages : Self.divisors.others
         let share = max(Self.smallestShare, freeBytes / divisor)
-        let size = min(share, bytes.addingWithSaturation(Self.recordOverhead))
-        // Debts count in milliseconds. Round up, or small records would be free on a large disk.
-        let milliseconds = (Double(Self.day.milliseconds) * Double(size) / Double(share)).rounded(.up)
-        debts.charge(.milliseconds(Int64(milliseconds)), to: account, at: now)
+        debts.charge(bytes.addingWithSaturation(Self.recordOverhead), ofDailyShare: share, to: account, at: now)
     }
 
     /// Counts a record if the account may write. Returns whether it may.
