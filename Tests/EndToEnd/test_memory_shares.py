@@ -157,7 +157,23 @@ def test_stored_messages_cannot_fill_the_memory(node):
         ada.publish("ada", "others have room")
         for topic in topics[1:]:
             eve.ask("destroy-topic", topicName=topic)
-        eventually("the index has room again", lambda: accepts(eve, topics[0]))
+        eventually("the index has room again", lambda: "has room again" in node.log.read_text())
+        for number in range(100):
+            eve.publish(topics[0], number)
+
+
+@pytest.mark.parametrize("node", [48 * MEBIBYTE], indirect=True)
+def test_flooding_the_topics_of_another_user_does_not_block_that_user(node):
+    topics = [f"ada-{number}" for number in range(10)]
+    with live(node, ADA) as ada, live(node, token("bob", ["user"])) as bob:
+        for topic in [*topics, "private"]:
+            ada.create(topic)
+        attributes = {"topicName": ",".join(topics), "messageId": "%d", "message": 1}
+        refusal = fill(node, EVE, "publish", attributes)
+        for number in range(100):
+            ada.publish("private", number)
+            bob.publish(topics[0], number)
+        assert "your daily share" in refusal
 
 
 @pytest.mark.parametrize("node", [96 * MEBIBYTE], indirect=True)

@@ -37,9 +37,8 @@ package struct Sequencer: Sendable {
     private var sharedTopics: Set<TopicName> = []
     private var deferredDeletions: DeferredDeletions
     private var shortage: MemoryShortage
-    /// Says which topics are blocked because the log's index is short of memory. This node's clients cannot publish to
-    /// those topics. Records from peers are still accepted.
-    package var indexShortage = IndexShortage.nobody
+    /// Limits new messages while the log's index is short of memory. Records from peers are still accepted.
+    package var indexShares = IndexShares()
     /// Limits the writes of each user while the disk is low on space. Records from peers are still accepted.
     package var diskShares = DiskShares()
 
@@ -232,7 +231,6 @@ package struct Sequencer: Sendable {
             return .success(known.asRepeat(sequence: duplicate))
         }
         // A shortage of memory does not stop a duplicate: its publisher must learn that the original was stored.
-        if known == nil, indexShortage.stops(topic) { return refuse(draft, to: topic, because: .indexFull) }
         if known == nil, memoryPressure.stops(draft) { return refuse(draft, to: topic, because: .outOfMemory) }
         let account = diskShares.freeBytesInShortage == nil || topic.durability == .memory ? nil : draft.account
         if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
@@ -244,6 +242,9 @@ package struct Sequencer: Sendable {
             shortage.isOnAnyNode && draft.isOfClient && ownOffsets[topic] == 0 && topic.name.deadLetterSource == nil
         if addsPartition, known == nil, !shortage.allowsFirstUse(.partition(writer: draft.user), nodes: nodeCount) {
             return refuse(draft, to: topic, because: .allowanceUsedUp)
+        }
+        if known == nil, let refusal = indexShares.admit(draft, to: topic, ownOffset: ownOffsets[topic], at: wall) {
+            return refuse(draft, to: topic, because: refusal)
         }
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)

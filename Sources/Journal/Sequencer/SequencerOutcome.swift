@@ -32,6 +32,8 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case outOfMemory
     /// The log's index has no memory for another message of this topic.
     case indexFull
+    /// The log's index is above its limit, and the publisher has used up its share of the reserve (``IndexShares``).
+    case indexShareUsedUp
     /// The disk is low on space, and the publisher has used up its share (``DiskShares``).
     case diskShareUsedUp
     /// The user has deleted too many topics, and must wait before creating a topic with a new name.

@@ -154,8 +154,13 @@ struct LogLoop: ~Copyable {
     private mutating func checkIndex(mayHaveShrunk: Bool) {
         let isShort = observer.isAnyNodeShortOfMemory
         indexBudget?.setShortOfMemory(isShort)
-        guard let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk) else { return }
-        observer.notify(.indexShortage(shortage))
+        let before = indexBudget?.reserve
+        let shortage = indexBudget?.update(from: log, mayHaveShrunk: mayHaveShrunk)
+        let reserve = indexBudget?.reserve
+        // Blocked owners depend on the reserve. So it arrives before a shortage begins, and stays until the end.
+        if reserve != nil, reserve != before { observer.notify(.indexReserve(reserve)) }
+        if let shortage { observer.notify(.indexShortage(shortage)) }
+        if reserve == nil, before != nil { observer.notify(.indexReserve(nil)) }
     }
 
     private mutating func checkDiskSpace(at now: MonotonicTime) {

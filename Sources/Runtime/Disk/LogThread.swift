@@ -43,6 +43,8 @@ package final class LogThread: Sendable {
         case compacted(CompactionSummary)
         /// The log's index has exceeded ``Settings/indexBytes``, or has room again.
         case indexShortage(IndexShortage)
+        /// The room above the index's limit has changed; nil once the index is within its limit again.
+        case indexReserve(IndexReserve?)
         /// The disk is low on space, and has this many free bytes; nil once it has enough again. The notice is repeated
         /// at least every second during a shortage.
         case diskShortage(freeBytes: Int?)

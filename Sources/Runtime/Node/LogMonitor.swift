@@ -69,6 +69,7 @@ final class LogMonitor: LogObserver {
         case .indexShortage(let shortage):
             ledger.setIndexShortage(shortage)
             report(shortage)
+        case .indexReserve(let reserve): ledger.setIndexReserve(reserve)
         case .diskShortage(let freeBytes):
             if ledger.isLowOnDiskSpace != (freeBytes != nil) { reportDiskShortage(freeBytes: freeBytes) }
             ledger.setDiskShortage(freeBytes: freeBytes)
@@ -115,7 +116,7 @@ final class LogMonitor: LogObserver {
         logger.warning(
             """
             the index of the log has used up its share of limits.memory-bytes, or a node is short of memory: the \
-            topics of these owners refuse publishes; shorten their retention, or give the nodes more memory
+            topics of these owners accept few or no messages; shorten their retention, or give the nodes more memory
             """,
             metadata: ["owners": "\(owners)"])
     }

@@ -43,6 +43,11 @@ extension Refusal {
             self = .unavailable(
                 "the nodes have no memory to store more messages in topic \"\(topic)\": shorten the retention of "
                     + "large topics or delete them, or give the nodes more memory (limits.memory-bytes)")
+        case .indexShareUsedUp:
+            self = .unavailable(
+                "the nodes have little memory for more messages, and you have used your daily share of it: shorten "
+                    + "the retention of large topics or delete them, or give the nodes more memory "
+                    + "(limits.memory-bytes)")
         case .allowanceUsedUp: self = .allowanceUsedUp
         case .userSuspended: self = .userSuspended
         case .diskShareUsedUp: self = .diskShareUsedUp

@@ -193,8 +193,11 @@ package final class SharedLedger: Sendable {
         if isAnyNodeShortOfMemory { state.withLock { $0.sequencer.chargeGrowth(bytes, to: user) } }
     }
 
-    /// Sets which topics refuse new messages from this node's clients. Used when the log's index runs out of memory.
-    func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShortage = shortage } }
+    /// See ``IndexShares/shortage``.
+    func setIndexShortage(_ shortage: IndexShortage) { state.withLock { $0.sequencer.indexShares.shortage = shortage } }
+
+    /// See ``IndexShares/reserve``.
+    func setIndexReserve(_ reserve: IndexReserve?) { state.withLock { $0.sequencer.indexShares.reserve = reserve } }
 
     /// Sets the free space of a disk that is low on space; nil if it has enough. See ``DiskShares``.
     func setDiskShortage(freeBytes: Int?) { state.withLock { $0.sequencer.diskShares.freeBytesInShortage = freeBytes } }

@@ -82,6 +82,8 @@ struct RetentionTests {
         }
         let after = budget.update(from: log, mayHaveShrunk: false)
         #expect([before, after] == [nil, .owners(["ann"])])
+        #expect(budget.reserve != nil)
+        #expect((budget.reserve == IndexReserve(streamBytes: 0, limit: 50_000)) == areTables)
     }
 
     private static let limits = [Retention(messages: 1), Retention(bytes: 15), Retention(seconds: 2)]

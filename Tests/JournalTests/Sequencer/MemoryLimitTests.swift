@@ -30,11 +30,13 @@ struct MemoryLimitTests {
     }
 
     @discardableResult
-    private mutating func publish(to name: String, id: String? = nil) throws -> SequencerRefusal? {
+    private mutating func publish(
+        to name: String, id: String? = nil, by user: String = "eve", after delay: Duration = .zero
+    ) throws -> SequencerRefusal? {
         let draft = Draft(
-            topic: try TopicName(name), event: "", key: nil, publisher: "eve", source: "s", messageID: id,
+            topic: try TopicName(name), event: "", key: nil, publisher: user, source: "s", messageID: id,
             timeToLive: nil, payload: [49])
-        if case .failure(let refusal) = sequencer.publish(draft, at: wall, into: &batch) { return refusal }
+        if case .failure(let refusal) = sequencer.publish(draft, at: wall + delay, into: &batch) { return refusal }
         return nil
     }
 
@@ -78,7 +80,7 @@ struct MemoryLimitTests {
     mutating func fullIndex() throws {
         for (name, owner) in [("large", "eve"), ("small", "ada"), ("$groups", "eve")] { try create(name, owner: owner) }
         try publish(to: "large", id: "1")
-        sequencer.indexShortage = .owners(["eve"])
+        sequencer.indexShares.shortage = .owners(["eve"])
         let refusals = [
             try publish(to: "large", id: "2"), try publish(to: "large", id: "1"), try publish(to: "small"),
             try publish(to: "$groups"),
@@ -86,14 +88,70 @@ struct MemoryLimitTests {
         #expect(refusals == [.indexFull, nil, nil, nil])
     }
 
+    /// Fills an index with a limit of 1 MB, with `ada` as the only large owner. By default, a share is 7,812 bytes.
+    private mutating func fillIndex(streamBytes: Int = 1_125_000, isShortOfMemory: Bool = false) throws {
+        for (name, owner) in [("large", "ada"), ("small", "bob"), ("own", "eve"), ("app", "$pusher")] {
+            try create(name, owner: owner)
+            try publish(to: name, id: name)
+            try publish(to: name)
+        }
+        sequencer.indexShares.shortage = .owners(["ada"])
+        sequencer.indexShares.reserve = IndexReserve(
+            streamBytes: streamBytes, limit: 1_000_000, isShortOfMemory: isShortOfMemory)
+    }
+
+    /// Returns how many of 2,000 messages are accepted.
+    private mutating func flood(_ name: String, by user: String = "eve", after delay: Duration = .zero) throws -> Int {
+        try (1...2_000).count { _ in try publish(to: name, by: user, after: delay) == nil }
+    }
+
+    @Test("refuses only the user who floods another owner's topic in a full index", arguments: ["large", "small"])
+    mutating func floodedOwner(topic: String) throws {
+        try fillIndex()
+        #expect(try flood(topic) == 489)
+        let refusals = [
+            try publish(to: "large"), try publish(to: "small"), try publish(to: "large", id: "large"),
+            try publish(to: "large", by: "ada"), try publish(to: "large", by: "bob"),
+        ]
+        #expect(refusals == [.indexShareUsedUp, .indexShareUsedUp, nil, nil, nil])
+        #expect(try [flood("own"), flood("app")] == [2_000, 2_000])
+        #expect(try flood(topic, after: .seconds(43_200)) == 244)
+    }
+
+    @Test("does not limit the topics of small owners while more than half of the reserve is left")
+    mutating func smallOwners() throws {
+        try fillIndex(streamBytes: 1_124_999)
+        #expect(try flood("small") == 2_000)
+    }
+
+    @Test("gives a large owner a share that shrinks with the reserve", arguments: [(1_000_000, 977), (1_249_999, 245)])
+    mutating func shrinkingShare(streamBytes: Int, accepted: Int) throws {
+        try fillIndex(streamBytes: streamBytes)
+        #expect(try flood("large", by: "ada") == accepted)
+    }
+
+    @Test("blocks large owners if the reserve is used up or a node is short of memory", arguments: [false, true])
+    mutating func noReserve(isShortOfMemory: Bool) throws {
+        try fillIndex(streamBytes: isShortOfMemory ? 1_125_000 : 1_250_000, isShortOfMemory: isShortOfMemory)
+        #expect(try publish(to: "large", by: "ada") == .indexFull)
+        #expect(try flood("small") == (isShortOfMemory ? 489 : 245))
+    }
+
+    @Test("counts the index of a topic towards the share of its first publisher")
+    mutating func firstMessages() throws {
+        try fillIndex()
+        for number in 1...20 { try create("t\(number)", owner: "bob") }
+        #expect(try (1...20).count { try publish(to: "t\($0)") == nil } == 8)
+    }
+
     @Test("refuses dead letters while the index is full, but accepts those of peers")
     mutating func deadLetters() throws {
         try create("$dead/large", owner: "eve")
         try publish(to: "$dead/large")
-        sequencer.indexShortage = .owners(["eve"])
+        sequencer.indexShares.shortage = .owners(["eve"])
         let refusal = try publish(to: "$dead/large")
         var (peer, received) = (Self.sequencer(node: 2), [Sequenced]())
-        peer.indexShortage = .everybody
+        peer.indexShares.shortage = .everybody
         let admissions = batch.map { peer.admit($0.record, at: wall, into: &received) }
         #expect(refusal == .indexFull && admissions == [.taken, .taken])
     }
@@ -103,7 +161,7 @@ struct MemoryLimitTests {
         try create("large", owner: "eve")
         try publish(to: "large")
         var (peer, received) = (Self.sequencer(node: 2), [Sequenced]())
-        peer.indexShortage = .everybody
+        peer.indexShares.shortage = .everybody
         let admissions = batch.map { peer.admit($0.record, at: wall, into: &received) }
         #expect(admissions == [.taken, .taken])
     }

@@ -94,7 +94,7 @@ final class LoopLedger: Ledger {
         case .nameIsHeld: .invalidMessage("the name is held")
         case .rowUnknown: .rowUnknown(topic, "")
         case .rowLimit(let limit): .unavailable("no more than \(limit) rows")
-        case .shortOfMemory, .outOfMemory, .indexFull, .tooManyDeletions: .unavailable("no memory")
+        case .shortOfMemory, .outOfMemory, .indexFull, .indexShareUsedUp, .tooManyDeletions: .unavailable("no memory")
         case .allowanceUsedUp: .allowanceUsedUp
         case .userSuspended: .userSuspended
         case .diskShareUsedUp: .diskShareUsedUp

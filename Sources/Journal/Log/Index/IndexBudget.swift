@@ -1,7 +1,7 @@
 import Model
 
 /// The topic owners who are blocked because the log's index has reached its memory limit, or has grown too much while a
-/// node is short of memory. Their topics refuse new messages.
+/// node is short of memory. Their topics refuse new messages, unless ``IndexShares`` makes an exception.
 package enum IndexShortage: Equatable, Sendable {
     /// The index has room.
     case nobody
@@ -11,8 +11,7 @@ package enum IndexShortage: Equatable, Sendable {
     /// How often the threshold for blocking an owner halves before everybody is blocked.
     private static let stepCount = 8
 
-    /// Decides which topic owners to block when the index exceeds its memory limit. The topics of a blocked owner
-    /// refuse new messages.
+    /// Decides which topic owners to block when the index exceeds its memory limit.
     ///
     /// An owner who uses at least 5% of the limit is blocked at once. Once the streams are 25% over the limit, this
     /// threshold halves in eight steps. At 50% over the limit, everybody is blocked. A user can fill the topics of
@@ -58,7 +57,7 @@ package enum IndexShortage: Equatable, Sendable {
         }
     }
 
-    /// Whether a topic must refuse new messages. Tables are exempt, because they have their own limit. The node's own
+    /// Whether the shortage applies to a topic. Tables are exempt, because they have their own limit. The node's own
     /// topics are exempt, because the node needs them to keep working. Dead-letter topics are not exempt.
     func stops(_ topic: TopicDefinition) -> Bool {
         switch self {
@@ -67,6 +66,29 @@ package enum IndexShortage: Equatable, Sendable {
         case .everybody: break
         }
         return topic.kind == .stream && !topic.name.isTopLevelSystem
+    }
+}
+
+/// The room that publishers share while the log's index is above its memory limit: a quarter of that limit.
+package struct IndexReserve: Equatable, Sendable {
+    /// How many bytes each publisher may add at once, and again every day: a sixteenth of the remaining room, but at
+    /// least 1/64 of the whole reserve.
+    let shareBytes: Int
+    /// Whether the topics of blocked owners may use the reserve.
+    let isAvailable: Bool
+    /// Whether at least half of the reserve is gone.
+    let isLow: Bool
+
+    /// - Parameters:
+    ///   - streamBytes: how many bytes of the index belong to streams. Tables do not count, because nothing here stops
+    ///     them.
+    ///   - isShortOfMemory: whether a node of the cluster is short of memory.
+    package init(streamBytes: Int, limit: Int, isShortOfMemory: Bool = false) {
+        let size = reserve(beyond: limit, forUserWith: 0)
+        let room = size - max(0, streamBytes - limit)
+        shareBytes = max(1, size / 64, room / 16)
+        isAvailable = room > 0 && !isShortOfMemory
+        isLow = room <= size / 2
     }
 }
 
@@ -95,6 +117,8 @@ package struct IndexBudget: Sendable {
     private var lastStep: UInt64 = 0
     private var measurement: Measurement?
     private var shortage = IndexShortage.nobody
+    /// The room above the limit at the last measurement; nil if the index was within its limit.
+    package private(set) var reserve: IndexReserve?
     /// Whether old messages may have been removed since the last measurement began. If so, the measured size may be too
     /// high.
     private var isOutdated = false
@@ -163,6 +187,10 @@ package struct IndexBudget: Sendable {
         shortage =
             result.total > limit
             ? IndexShortage(usage: result.usage ?? [:], tableBytes: result.tableBytes, limit: limit) : .nobody
+        let streamBytes = result.total - result.tableBytes
+        reserve =
+            result.total > limit
+            ? IndexReserve(streamBytes: streamBytes, limit: limit, isShortOfMemory: isAnyNodeShortOfMemory) : nil
         if isAnyNodeShortOfMemory {
             shortage = shortage.union(IndexShortage(growth: growth(to: result.usage ?? [:]), limit: limit))
         }
