@@ -36,6 +36,10 @@ package protocol Ledger: AnyObject {
     /// is used up. A message with a ``Draft/account`` needs no such call: it is counted when it is published.
     func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal?
 
+    /// Counts a message against the limits on memory before it is published, or returns their refusal. Publish it
+    /// afterwards with ``Draft/isAdmitted``.
+    func reserveMemory(for draft: Draft) -> Refusal?
+
     /// Creates a topic.
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal>
 
@@ -220,6 +224,9 @@ extension Ledger {
 
     /// By default, a disk is never low on space.
     package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? { nil }
+
+    /// By default, no node is short of memory.
+    package func reserveMemory(for draft: Draft) -> Refusal? { nil }
 
     /// By default, a node never stalls.
     package var fenceReason: String? { nil }

@@ -12,6 +12,7 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import evicted
 from live import Refused, live
+from mqtt import DISCONNECT, Client
 from test_floods import frames, send_together
 from test_sql_workers import live_query, one_node, worker_of
 from tokens import PASSWORD, auth_flags, login_flags, token
@@ -174,6 +175,29 @@ def test_flooding_the_topics_of_another_user_does_not_block_that_user(node):
             ada.publish("private", number)
             bob.publish(topics[0], number)
         assert "your daily share" in refusal
+
+
+@pytest.mark.parametrize("node", [96 * MEBIBYTE], indirect=True)
+def test_a_refused_message_does_not_replace_the_retained_one(node):
+    topics = [f"eve-{number}" for number in range(10)]
+    with live(node, EVE) as eve:
+        for topic in topics:
+            eve.create(topic)
+    with closing(Client(node, password=EVE)) as client:
+        assert client.publish(topics[0], b"first", retain=True) == 0
+    fill(node, EVE, "publish", {"topicName": ",".join(topics), "messageId": "%d", "message": 1})
+    accepted = b"first"
+    with closing(Client(node, password=EVE)) as client:
+        # The share returns slowly, so a few messages can still be accepted.
+        for payload in (b"%d" % number for number in range(100)):
+            client.send(client.packets.publish(topics[0], payload, 1, retain=True))
+            if client.read()[0] == DISCONNECT:
+                break
+            accepted = payload
+        else:
+            pytest.fail("the node has accepted everything")
+    with closing(Client(node, password=EVE)) as client:
+        assert client.subscribe(topics[0]) == 0 and client.message().payload == accepted
 
 
 @pytest.mark.parametrize("node", [96 * MEBIBYTE], indirect=True)

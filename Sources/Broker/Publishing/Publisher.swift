@@ -133,13 +133,18 @@ final class Publisher {
             } catch { return batch.refuse(entry, error) }
         }
         var account = context.sessions[sessionIndex].principal.diskAccount(for: .messages)
-        // A retained message is stored twice. Count both records at once, so that the node stores both or neither.
-        if row == nil, publish.headers.contains(RetainedMessage.marker), let payer = account.take(),
-            let refusal = context.ledger.admitWrite(ofBytes: 2 * publish.recordBytes, from: payer)
-        {
-            return batch.refuse(entry, refusal)
-        }
+        let isRetained = row == nil && publish.headers.contains(RetainedMessage.marker)
+        let payer = isRetained ? account.take() : nil
         var draft = draft(of: publish, to: definition, entry.acknowledgement, row: row, account: account, sessionIndex)
+        // A retained message is stored twice. Its copy is written first and cannot be undone, so no limit may refuse
+        // the message after that.
+        if isRetained {
+            let refusal =
+                context.ledger.reserveMemory(for: draft)
+                ?? payer.flatMap { context.ledger.admitWrite(ofBytes: 2 * publish.recordBytes, from: $0) }
+            if let refusal { return batch.refuse(entry, refusal) }
+            draft = draft.with(isAdmitted: true)
+        }
         if draft.topic.isSystem, draft.topic.text == ScheduleReport.topic {
             draft = draft.with(governingTopics: ScheduleReport.audience(of: draft.payload)?.topics)
         }

@@ -218,9 +218,7 @@ package struct Sequencer: Sendable {
         }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
-        // If the topic was deleted and created again, ignore the message ids that were used in the old topic.
-        let known = key.flatMap { find($0, draft, at: time) }
-            .flatMap { $0.partition.generation == topic.generation ? $0 : nil }
+        let known = original(of: draft, in: topic, at: time)
         if let known, rows.changesReaders(draft, repeating: known) {
             return refuse(draft, to: topic, because: .duplicateChangesReaders)
         }
@@ -230,22 +228,15 @@ package struct Sequencer: Sendable {
         if let key, let known, let duplicate = recent.duplicate(of: key) {
             return .success(known.asRepeat(sequence: duplicate))
         }
-        // A shortage of memory does not stop a duplicate: its publisher must learn that the original was stored.
-        if known == nil, memoryPressure.stops(draft) { return refuse(draft, to: topic, because: .outOfMemory) }
         let account = diskShares.freeBytesInShortage == nil || topic.durability == .memory ? nil : draft.account
         if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
             return refuse(draft, to: topic, because: .diskShareUsedUp)
         }
-        // The limit on the index counts only a small part of a partition's memory, so limit new partitions here. Dead
-        // letters are exempt, because they have no user.
-        let addsPartition =
-            shortage.isOnAnyNode && draft.isOfClient && ownOffsets[topic] == 0 && topic.name.deadLetterSource == nil
-        if addsPartition, known == nil, !shortage.allowsFirstUse(.partition(writer: draft.user), nodes: nodeCount) {
-            return refuse(draft, to: topic, because: .allowanceUsedUp)
-        }
-        if known == nil, let refusal = indexShares.admit(draft, to: topic, ownOffset: ownOffsets[topic], at: wall) {
+        // A shortage of memory does not stop a duplicate: its publisher must learn that the original was stored.
+        if known == nil, !draft.isAdmitted, let refusal = admitNewMessage(draft, to: topic, at: wall) {
             return refuse(draft, to: topic, because: refusal)
         }
+        let addsPartition = addsLimitedPartition(draft, to: topic) && !draft.isAdmitted
         let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
@@ -294,6 +285,44 @@ package struct Sequencer: Sendable {
         let receipt = Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: false)
         if let key { recent.insert(key, receipt, written: time, arrival: time) }
         return .success(receipt)
+    }
+
+    /// Counts a message against the limits on memory before it is published, or returns their refusal. Publish it
+    /// afterwards with ``Draft/isAdmitted``. A duplicate or a message to an unknown topic is not counted or refused.
+    package mutating func reserveMemory(for draft: Draft, at wall: WallTime) -> SequencerRefusal? {
+        let time = clock.next(at: wall)
+        guard let topic = registry.entries[draft.topic]?.live, original(of: draft, in: topic, at: time) == nil else {
+            return nil
+        }
+        if let refusal = admitNewMessage(draft, to: topic, at: wall) { return refusal }
+        if addsLimitedPartition(draft, to: topic) { shortage.countFirstUse(.partition(writer: draft.user)) }
+        return nil
+    }
+
+    /// Checks the limits on memory, and counts the message against its publisher's share of the index.
+    private mutating func admitNewMessage(_ draft: Draft, to topic: TopicDefinition, at wall: WallTime)
+        -> SequencerRefusal?
+    {
+        if memoryPressure.stops(draft) { return .outOfMemory }
+        if addsLimitedPartition(draft, to: topic),
+            !shortage.allowsFirstUse(.partition(writer: draft.user), nodes: nodeCount)
+        {
+            return .allowanceUsedUp
+        }
+        return indexShares.admit(draft, to: topic, ownOffset: ownOffsets[topic], at: wall)
+    }
+
+    /// Whether a message creates a partition during a shortage. The limit on the index counts only a small part of a
+    /// partition's memory, so new partitions have their own limit. Dead letters are exempt, because they have no user.
+    private func addsLimitedPartition(_ draft: Draft, to topic: TopicDefinition) -> Bool {
+        shortage.isOnAnyNode && draft.isOfClient && ownOffsets[topic] == 0 && topic.name.deadLetterSource == nil
+    }
+
+    /// The receipt of the message that `draft` repeats; nil if it is new.
+    private func original(of draft: Draft, in topic: TopicDefinition, at time: HybridTime) -> Receipt? {
+        guard let key = draft.repeatKey, let known = find(key, draft, at: time) else { return nil }
+        // If the topic was deleted and created again, ignore the message ids that were used in the old topic.
+        return known.partition.generation == topic.generation ? known : nil
     }
 
     private mutating func refuse(_ draft: Draft, to topic: TopicDefinition, because refusal: SequencerRefusal)

@@ -113,6 +113,8 @@ package final class Draft: Sendable {
     package let row: RowDraft?
     /// Whose share of the disk the message uses; nil if no share limits it.
     package let account: DiskAccount?
+    /// Whether the message has been counted against the limits on memory in advance. They cannot refuse it any more.
+    package let isAdmitted: Bool
     /// The key by which duplicates are recognized; nil if the message has no id. It is computed in advance, so that the
     /// work is not done while the sequencer's lock is held.
     package let repeatKey: RepeatKey?
@@ -121,7 +123,7 @@ package final class Draft: Sendable {
         topic: TopicName, generation: UInt32? = nil, event: String, key: String?, publisher: String, source: String,
         messageID: String?, timeToLive: Duration?, payload: [UInt8], needsOwnRecord: Bool = false,
         isAwaited: Bool = true, row: RowDraft? = nil, metadata: MessageMetadata? = nil,
-        governingTopics: [TopicName] = [], account: DiskAccount? = nil
+        governingTopics: [TopicName] = [], account: DiskAccount? = nil, isAdmitted: Bool = false
     ) {
         self.topic = topic
         self.generation = generation
@@ -138,6 +140,7 @@ package final class Draft: Sendable {
         self.metadata = metadata
         self.governingTopics = governingTopics
         self.account = account
+        self.isAdmitted = isAdmitted
         repeatKey = messageID.map {
             RepeatKey(
                 topic: topic, publisher: publisher, source: source, messageID: $0, event: row == nil ? event : nil,
@@ -146,12 +149,15 @@ package final class Draft: Sendable {
     }
 
     /// Returns a copy with other values. An argument that is nil keeps the current value.
-    package func with(generation: UInt32? = nil, row: RowDraft? = nil, governingTopics: [TopicName]? = nil) -> Draft {
+    package func with(
+        generation: UInt32? = nil, row: RowDraft? = nil, governingTopics: [TopicName]? = nil, isAdmitted: Bool? = nil
+    ) -> Draft {
         Draft(
             topic: topic, generation: generation ?? self.generation, event: event, key: key, publisher: publisher,
             source: source, messageID: messageID, timeToLive: timeToLive, payload: payload,
             needsOwnRecord: needsOwnRecord, isAwaited: isAwaited, row: row ?? self.row, metadata: metadata,
-            governingTopics: governingTopics ?? self.governingTopics, account: account)
+            governingTopics: governingTopics ?? self.governingTopics, account: account,
+            isAdmitted: isAdmitted ?? self.isAdmitted)
     }
 
     /// The size of the payload and the headers in bytes.

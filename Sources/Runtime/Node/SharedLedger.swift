@@ -211,6 +211,12 @@ package final class SharedLedger: Sendable {
         return state.withLock { $0.sequencer.diskShares.admit(bytes, from: account, at: now) } ? nil : .diskShareUsedUp
     }
 
+    /// See ``Ledger/reserveMemory(for:)``.
+    func reserveMemory(for draft: Draft) -> Refusal? {
+        let now = now
+        return state.withLock { $0.sequencer.reserveMemory(for: draft, at: now) }.map { Refusal($0, draft.topic) }
+    }
+
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
     /// the event loops, the log and the control plane.
     ///
@@ -452,6 +458,8 @@ package final class LoopLedger: Ledger, Sendable {
     package func admitWrite(ofBytes bytes: Int, from account: DiskAccount) -> Refusal? {
         shared.admitWrite(ofBytes: bytes, from: account)
     }
+
+    package func reserveMemory(for draft: Draft) -> Refusal? { shared.reserveMemory(for: draft) }
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let reason = shared.unavailableReason { return .failure(.unavailable(reason)) }

@@ -144,6 +144,23 @@ struct MemoryLimitTests {
         #expect(try (1...20).count { try publish(to: "t\($0)") == nil } == 8)
     }
 
+    @Test("counts a message once if its memory is reserved in advance, and does not refuse it afterwards")
+    mutating func admittedMessages() throws {
+        func draft(id: String?) throws -> Draft {
+            Draft(
+                topic: try TopicName("large"), event: "", key: nil, publisher: "eve", source: "s", messageID: id,
+                timeToLive: nil, payload: [49])
+        }
+        try fillIndex()
+        let (new, duplicate) = (try draft(id: nil), try draft(id: "large"))
+        #expect(sequencer.reserveMemory(for: new, at: wall) == nil)
+        _ = try sequencer.publish(new.with(isAdmitted: true), at: wall, into: &batch).get()
+        let admitted = (1...2_000).count { _ in sequencer.reserveMemory(for: new, at: wall) == nil }
+        #expect(admitted == 488)
+        for _ in 0..<admitted { _ = try sequencer.publish(new.with(isAdmitted: true), at: wall, into: &batch).get() }
+        #expect(sequencer.reserveMemory(for: duplicate, at: wall) == nil)
+    }
+
     @Test("refuses dead letters while the index is full, but accepts those of peers")
     mutating func deadLetters() throws {
         try create("$dead/large", owner: "eve")

@@ -181,9 +181,12 @@ package struct StoredWill: Sendable {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
         // A fenced node may have outdated permissions, but its ledger would accept the will as an internal record.
         if let reason = ledger.fenceReason { throw .unavailable(reason) }
-        // Publish the will message even if there is no room to store it as the retained message.
-        if draft.isRetained { _ = ledger.retain(draft, generation: generation) }
-        let draft = draft.with(generation: generation)
+        if draft.isRetained {
+            if let refusal = ledger.reserveMemory(for: draft) { throw refusal }
+            // Publish the will message even if there is no room to store it as the retained message.
+            _ = ledger.retain(draft, generation: generation)
+        }
+        let draft = draft.with(generation: generation, isAdmitted: draft.isRetained)
         for case .failure(.unavailable(let reason)) in ledger.publish([draft]) { throw .unavailable(reason) }
     }
 }
