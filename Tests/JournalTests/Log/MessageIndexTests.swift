@@ -148,6 +148,23 @@ struct MessageIndexesTests {
         #expect(indexes.map(\.key) == [key])
     }
 
+    @Test("count a similar size for each message id, even when an array doubles", arguments: [false, true])
+    mutating func evenGrowth(hasCopies: Bool) {
+        var index = indexes.empty
+        var sizes: [Int] = []
+        for first in stride(from: 0, to: 12_000, by: 20) {
+            for number in first..<first + 20 {
+                index.add(author.message(.first, id: "\(number)"))
+                if hasCopies { index.add(author.message(.second, id: "\(number)")) }
+            }
+            indexes[key] = index
+            sizes.append(indexes.byteCounts.reduce(0) { $0 + $1.bytes })
+        }
+        // The lists compress their newest elements in blocks, which causes small steps.
+        let largestStep = zip(sizes, sizes.dropFirst()).map { $1 - $0 }.max() ?? 0
+        #expect((1..<40_000).contains(largestStep))
+    }
+
     @Test("have keys of three words")
     func keySize() { #expect(MemoryLayout<TopicGeneration>.stride == 24) }
 

@@ -13,8 +13,9 @@ struct HashList: Sendable {
     /// the value 0. A slot that refers to `all[i]` holds i + 1.
     private var slots: [UInt32] = []
 
-    /// The memory used by the values and the table, in bytes.
-    var byteCount: Int { 8 * all.capacity + 4 * slots.count }
+    /// The average memory that this many values and their table use, in bytes. A value takes between 13 and 27 bytes,
+    /// because both arrays grow by doubling. The count must not jump: see ``MessageIndex/byteCount(addedTo:)``.
+    var byteCount: Int { 20 * all.count }
 
     func index(of value: UInt64) -> Int? {
         guard !slots.isEmpty else { return all.firstIndex(of: value) }

@@ -51,6 +51,9 @@ package struct MessageIndex: Sendable {
     /// The approximate memory used by the index, in bytes. Omits table rows and the records of a memory topic, which
     /// have their own limits.
     ///
+    /// The result grows evenly, even when an array doubles. Otherwise a user could fill many topics to just below that
+    /// point, and then get all owners blocked with a few messages that cost almost no share (``IndexShares``).
+    ///
     /// - Parameter empty: an empty index. The memory that this index shares with it does not count.
     func byteCount(addedTo empty: MessageIndex) -> Int {
         let entries = partitions.reduce(Self.baseBytes) { $0 + $1.byteCount }
