@@ -11,7 +11,7 @@ import Model
 /// Only messages during a shortage count, and a restart forgets them.
 package struct IndexShares: Sendable {
     /// The estimated bytes that a message adds to the index. A topic's first messages also create its index.
-    private static let messageBytes = (plain: 16, withID: 48, first: 1_024)
+    private static let messageBytes = (plain: 16, withID: 48, copy: 320, first: 1_024)
 
     /// The owners who use too much of the index.
     package var shortage = IndexShortage.nobody
@@ -19,21 +19,25 @@ package struct IndexShares: Sendable {
     package var reserve: IndexReserve?
     private var debts = Debts<DiskAccount>()
 
-    /// Counts a new message if the index has room for it. Returns the refusal otherwise.
+    /// Counts a message if the index has room for it. Returns the refusal otherwise.
     ///
-    /// - Parameter ownOffset: how many messages this process has published to the topic. It is evaluated only in a
-    ///   shortage.
+    /// - Parameters:
+    ///   - isCopy: whether the message repeats a stored one, and must be stored again. Its publisher must be able to
+    ///     learn that the original was stored, so it may use a second share, even if the reserve is used up.
+    ///   - ownOffset: how many messages this process has published to the topic. It is evaluated only in a shortage.
     mutating func admit(
-        _ draft: Draft, to topic: TopicDefinition, ownOffset: @autoclosure () -> UInt64, at now: WallTime
+        _ draft: Draft, to topic: TopicDefinition, isCopy: Bool = false, ownOffset: @autoclosure () -> UInt64,
+        at now: WallTime
     ) -> SequencerRefusal? {
         let isBlocked = shortage.stops(topic)
-        if isBlocked, reserve?.isAvailable != true { return .indexFull }
+        if isBlocked, !isCopy, reserve?.isAvailable != true { return .indexFull }
         guard let reserve, isBlocked || (reserve.isLow && Self.isForOtherOwner(draft, topic)) else { return nil }
         // Wills, retained messages and the messages of admins have no account.
         let account = draft.account ?? DiskAccount(.messages, user: draft.user)
-        guard !debts.hasUsed(dailyShares: 1, account, at: now) else { return .indexShareUsedUp }
+        guard !debts.hasUsed(dailyShares: isCopy ? 2 : 1, account, at: now) else { return .indexShareUsedUp }
         let sizes = Self.messageBytes
-        let bytes = ownOffset() < 2 ? sizes.first : draft.messageID == nil ? sizes.plain : sizes.withID
+        var bytes = isCopy ? sizes.copy : draft.messageID == nil ? sizes.plain : sizes.withID
+        if ownOffset() < 2 { bytes = sizes.first }
         debts.charge(bytes, ofDailyShare: reserve.shareBytes, to: account, at: now)
         return nil
     }

@@ -232,8 +232,13 @@ package struct Sequencer: Sendable {
         if let account, !diskShares.allows(account, isRetry: known != nil, at: wall), !draft.onlyDeletesRow {
             return refuse(draft, to: topic, because: .diskShareUsedUp)
         }
-        // A shortage of memory does not stop a duplicate: its publisher must learn that the original was stored.
         if known == nil, !draft.isAdmitted, let refusal = admitNewMessage(draft, to: topic, at: wall) {
+            return refuse(draft, to: topic, because: refusal)
+        }
+        // Few limits apply to a duplicate, because its publisher must learn that the original was stored.
+        if known != nil,
+            let refusal = indexShares.admit(draft, to: topic, isCopy: true, ownOffset: ownOffsets[topic], at: wall)
+        {
             return refuse(draft, to: topic, because: refusal)
         }
         let addsPartition = addsLimitedPartition(draft, to: topic) && !draft.isAdmitted

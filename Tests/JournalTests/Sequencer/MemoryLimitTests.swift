@@ -161,6 +161,25 @@ struct MemoryLimitTests {
         #expect(sequencer.reserveMemory(for: duplicate, at: wall) == nil)
     }
 
+    @Test("stores retries of a peer's messages with a second share, even if their owner is blocked")
+    mutating func retries() throws {
+        try create("large", owner: "ada")
+        let drafts = try (1...100).map {
+            Draft(
+                topic: try TopicName("large"), event: "", key: nil, publisher: "eve", source: "s", messageID: "\($0)",
+                timeToLive: nil, payload: [49], needsOwnRecord: true)
+        }
+        for draft in drafts { _ = try sequencer.publish(draft, at: wall, into: &batch).get() }
+        let records = batch.map(\.record)
+        sequencer = Self.sequencer(node: 2)
+        for record in records { _ = sequencer.admit(record, at: wall, into: &batch) }
+        sequencer.indexShares.shortage = .everybody
+        sequencer.indexShares.reserve = IndexReserve(streamBytes: 1_500_000, limit: 1_000_000)
+        let accepted = drafts.count { (try? sequencer.publish($0, at: wall, into: &batch).get()) != nil }
+        // Two shares of 3,906 bytes pay for two first messages of 1,024 bytes, and for copies of 320 bytes.
+        #expect(accepted == 21)
+    }
+
     @Test("refuses dead letters while the index is full, but accepts those of peers")
     mutating func deadLetters() throws {
         try create("$dead/large", owner: "eve")
