@@ -148,6 +148,11 @@ def accepts(client, topic):
 
 @pytest.mark.parametrize("node", [48 * MEBIBYTE], indirect=True)
 def test_stored_messages_cannot_fill_the_memory(node):
+    def has_room():
+        """Only the latest report counts: the index can cross its limit several times while it fills."""
+        log = node.log.read_text()
+        return log.rfind("has room again") > log.rfind("has used up its share")
+
     topics = [f"eve-{number}" for number in range(10)]
     with live(node, EVE) as eve, live(node, ADA) as ada:
         for topic in topics:
@@ -158,7 +163,7 @@ def test_stored_messages_cannot_fill_the_memory(node):
         ada.publish("ada", "others have room")
         for topic in topics[1:]:
             eve.ask("destroy-topic", topicName=topic)
-        eventually("the index has room again", lambda: "has room again" in node.log.read_text())
+        eventually("the index has room again", has_room)
         for number in range(100):
             eve.publish(topics[0], number)
 
