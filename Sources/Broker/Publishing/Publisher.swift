@@ -136,8 +136,8 @@ final class Publisher {
         let isRetained = row == nil && publish.headers.contains(RetainedMessage.marker)
         let payer = isRetained ? account.take() : nil
         var draft = draft(of: publish, to: definition, entry.acknowledgement, row: row, account: account, sessionIndex)
-        // A retained message is stored twice. Its copy is written first and cannot be undone, so no limit may refuse
-        // the message after that.
+        // A retained message is stored twice. Its copy is written first and cannot be undone, so check the message's
+        // limits before that.
         if isRetained {
             let refusal =
                 context.ledger.reserveMemory(for: draft)

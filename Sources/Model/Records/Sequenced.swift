@@ -113,7 +113,8 @@ package final class Draft: Sendable {
     package let row: RowDraft?
     /// Whose share of the disk the message uses; nil if no share limits it.
     package let account: DiskAccount?
-    /// Whether the message has been counted against the limits on memory in advance. They cannot refuse it any more.
+    /// Whether the message has been counted against the limits on memory in advance. They can then refuse it only if it
+    /// is a duplicate that must be stored again.
     package let isAdmitted: Bool
     /// The key by which duplicates are recognized; nil if the message has no id. It is computed in advance, so that the
     /// work is not done while the sequencer's lock is held.

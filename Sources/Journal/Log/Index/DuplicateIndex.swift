@@ -57,7 +57,7 @@ struct DuplicateIndex: Sendable {
     /// The approximate memory used by the index, in bytes.
     var byteCount: Int {
         // A full dictionary needs about 22 bytes per entry: it has 4 buckets of 16 bytes for every 3 entries. On
-        // average, a growing one needs 33. The capacity matters only after removals, so that the count does not jump
+        // average, a growing one needs 33. The capacity matters only after removals, so that the result does not jump
         // when a dictionary doubles. An array has an overhead of about 48 bytes.
         let tables = max(33 * (groups.count + several.count), 11 * (groups.capacity + several.capacity))
         return singles.byteCount + tables + groups.count * 48 + groupedCount * MemoryLayout<Copy>.stride * 3 / 2

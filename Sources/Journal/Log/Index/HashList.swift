@@ -14,7 +14,7 @@ struct HashList: Sendable {
     private var slots: [UInt32] = []
 
     /// The average memory that this many values and their table use, in bytes. A value takes between 13 and 27 bytes,
-    /// because both arrays grow by doubling. The count must not jump: see ``MessageIndex/byteCount(addedTo:)``.
+    /// because both arrays grow by doubling. The result must not jump: see ``MessageIndex/byteCount(addedTo:)``.
     var byteCount: Int { 20 * all.count }
 
     func index(of value: UInt64) -> Int? {
