@@ -20,6 +20,9 @@ package struct Envelope: Equatable, Sendable {
     package let mayUseReserve: Bool
     /// Whether the message stays queued while the receiver is considered dead.
     package let outlastsOutage: Bool
+    /// Whether the message is sent at once, whatever the receiver's flow control credit. It can then overtake other
+    /// messages, and is not resent if it is lost.
+    package let skipsQueue: Bool
     /// Identifies messages that must arrive without a gap, such as the parts of one answer. If one of them cannot be
     /// sent, the later ones are dropped.
     package let series: Int?
@@ -27,7 +30,7 @@ package struct Envelope: Equatable, Sendable {
     package init(
         to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
         needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, outlastsOutage: Bool = false,
-        series: Int? = nil, _ bytes: [UInt8]
+        skipsQueue: Bool = false, series: Int? = nil, _ bytes: [UInt8]
     ) {
         self.node = node
         self.loop = loop
@@ -36,6 +39,7 @@ package struct Envelope: Equatable, Sendable {
         self.needs = needs
         self.mayUseReserve = mayUseReserve
         self.outlastsOutage = outlastsOutage
+        self.skipsQueue = skipsQueue
         self.series = series
         self.bytes = bytes
     }

@@ -168,8 +168,12 @@ extension Replication {
     /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
     /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or
     /// kept. A kept message is dropped if it is still unsent when the peer is declared dead, unless it has
-    /// ``Envelope/outlastsOutage``.
+    /// ``Envelope/outlastsOutage``. None of this applies to a message with ``Envelope/skipsQueue``.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
+        if envelope.skipsQueue {
+            guard let index = index(of: envelope.node), lanes[index].version >= envelope.needs else { return }
+            return sendUnsequenced([.peerMessage(loop: envelope.loop, envelope.bytes)], on: index, in: &turn)
+        }
         if let series = envelope.series, brokenSeries.contains(series) { return }
         let limit = queueLimit(for: envelope)
         guard let index = index(of: envelope.node), lanes[index].isReachable || envelope.outlastsOutage,

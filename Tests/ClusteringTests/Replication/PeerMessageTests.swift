@@ -25,6 +25,21 @@ struct PeerMessageTests {
             PresenceEntry(user: "", since: WallTime(milliseconds: 1)))
     }
 
+    @Test("reach a peer that grants no credit only if they skip the queue")
+    func withoutCredit() {
+        var bench = bench()
+        let (right, now) = (bench.right.id, MonotonicTime.zero + .seconds(1))
+        bench.right.replication.isAccepting = false
+        bench.right.advance(to: now)
+        bench.runUntilIdle(at: now)
+        let urgent = Envelope(to: right, loop: 0, from: 0, skipsQueue: true, Array("urgent".utf8))
+        for message in [envelope("queued", to: right), urgent] {
+            bench.left.act(at: now) { $0.route(message, in: &$1) }
+        }
+        bench.runUntilIdle(at: now)
+        #expect(bench.right.peerMessages == ["urgent"])
+    }
+
     @Test("arrive once and in order, whichever frames are lost")
     func order() {
         var bench = bench()
