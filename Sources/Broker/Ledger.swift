@@ -70,6 +70,15 @@ package protocol Ledger: AnyObject {
     /// none. Registry records describe topics, cluster members and schedules.
     func registryPosition(of origin: Origin) -> UInt64
 
+    /// Returns how far this node has got in the journals of some origins. The records may not be on disk yet.
+    func positions(of origins: [Origin]) -> VersionVector
+
+    /// Notes, for all event loops, that these tables get private rows. See ``Barriers``.
+    func expectPrivateRows(in tables: [TopicGeneration])
+
+    /// Whether ``expectPrivateRows(in:)`` was called for a table.
+    func expectsPrivateRows(in table: TopicGeneration) -> Bool
+
     /// Returns the other origins, including ended runs, from which this node may hold a topic change made since
     /// `oldest`. Each value is a registry position that covers the origin's changes.
     func topicWriters(since oldest: WallTime) -> [Origin: UInt64]
@@ -115,6 +124,9 @@ package protocol Ledger: AnyObject {
     /// Why the node takes no content or topic changes from clients; nil if it takes them. After a stall, the node may
     /// not know that a topic has become private.
     var fenceReason: String? { get }
+
+    /// Why the node refuses all new records, for example because its disk is full; nil if it accepts them.
+    var unavailableReason: String? { get }
 
     /// Whether this loop's mailbox is more than a quarter full. A full mailbox makes the node refuse all writes.
     var isMailboxFilling: Bool { get }
@@ -164,6 +176,18 @@ extension Ledger {
     /// Returns 0. This default is for ledgers that are not part of a cluster, and so receive no records from other
     /// nodes.
     package func registryPosition(of origin: Origin) -> UInt64 { 0 }
+
+    /// By default, a ledger has no peers that could ask for its positions.
+    package func positions(of origins: [Origin]) -> VersionVector { VersionVector() }
+
+    /// By default, a ledger has no peers that could announce private rows.
+    package func expectPrivateRows(in tables: [TopicGeneration]) {}
+
+    /// Always false by default. See ``expectPrivateRows(in:)``.
+    package func expectsPrivateRows(in table: TopicGeneration) -> Bool { false }
+
+    /// By default, a node accepts records.
+    package var unavailableReason: String? { nil }
 
     /// By default, a ledger holds no records of other origins.
     package func topicWriters(since oldest: WallTime) -> [Origin: UInt64] { [:] }

@@ -33,6 +33,8 @@ final class Bench {
     var records: [String] = []
     /// The peer messages to event loops of other nodes.
     var peerMessages: [(peerMessage: PeerMessage, node: NodeID, loop: Int)] = []
+    /// The connections whose postponed requests the shard has asked for again.
+    var retried: [ConnectionID] = []
     /// If false, the test must call the shard's method `sendingConfirmed` itself.
     var confirmsSending = true
     /// While this is set, the lookups of presence lists are collected here instead of being answered.
@@ -284,6 +286,7 @@ final class Bench {
             precondition(loop == 0, "there is one loop")
             if !losesPeerMessage(peerMessage) { localPeerMessages.append(peerMessage) }
         case .peerMessage(let peerMessage, let node, let loop): peerMessages.append((peerMessage, node, loop))
+        case .retryRequests(let connection): retried.append(connection)
         case .confirmSending: if confirmsSending { run { $0.sendingConfirmed(into: &$1) } }
         case .presence(let id, let name, let limit): listPresence(id, name, limit)
         case .hold(let connection): heard[connection, default: []].append("held")

@@ -30,7 +30,7 @@ struct DeliveryBacklogTests {
     /// Submits commands as an event loop does, and returns how many of them ran.
     @discardableResult
     private func submit(
-        _ commands: [Command], from client: ConnectionID, mayStopEarly: Bool = true, arrival: UInt64 = .max
+        _ commands: [Command], from client: ConnectionID, mayStopEarly: Bool = true, arrival: Arrival? = nil
     ) -> Int {
         let reference = RequestReference(id: nil, method: "test")
         let requests = commands.map { (connection: client, request: Request(reference: reference, command: $0)) }
@@ -84,7 +84,7 @@ struct DeliveryBacklogTests {
     @Test("lets no request overtake a change to its topic, even if the change is newer than the request")
     func topicChange() {
         submit(burst, from: publisher)
-        let arrival = bench.ledger.lastSequence
+        let arrival = bench.shard.markArrival()
         _ = bench.ledger.destroyTopic(topic("quiet"))
         let publish = Command.publish(.init(topic: topic("quiet"), payload: [49]))
         #expect(submit([.ping, .topicPermission(topic("t")), publish], from: bystander, arrival: arrival) == 2)
@@ -98,7 +98,7 @@ struct DeliveryBacklogTests {
     func noStarvation() {
         submit(burst, from: publisher)
         #expect(submit([.follow("t")], from: bystander) == 0)
-        let arrival = bench.ledger.lastSequence
+        let arrival = bench.shard.markArrival()
         for number in 31...60 { _ = bench.ledger.publish([draft("\(number)")]) }
         for _ in 0..<10 { step() }
         _ = bench.lines(bystander)
@@ -172,7 +172,7 @@ struct DeliveryBacklogTests {
     @Test("counts a new group towards the limits before its record is delivered")
     func groupLimit() {
         let clients = (102..<106).map { bench.open($0, Principal(user: "mallory", roles: ["user"])) }
-        let arrival = bench.ledger.lastSequence
+        let arrival = bench.shard.markArrival()
         submit(burst, from: publisher)
         for (number, client) in clients.enumerated() {
             let group = Command.GroupOptions(name: "\(number)", acknowledges: true)
@@ -187,7 +187,7 @@ struct DeliveryBacklogTests {
     @Test("counts a new topic towards the limit before its record is delivered")
     func topicLimit() {
         let clients = (102..<108).map { bench.open($0, Principal(user: "mallory", roles: ["user"])) }
-        let arrival = bench.ledger.lastSequence
+        let arrival = bench.shard.markArrival()
         submit(burst, from: publisher)
         for (number, client) in clients.enumerated() {
             #expect(submit([.createTopic(.init(name: topic("new\(number)")))], from: client, arrival: arrival) == 1)

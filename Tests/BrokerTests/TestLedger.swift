@@ -192,6 +192,24 @@ final class TestLedger: Ledger {
 
     func topicWriters(since oldest: WallTime) -> [Origin: UInt64] { registryPositions.filter { $0.key != home } }
 
+    var unavailableReason: String?
+    /// How far this node has got in its peers' records. Its own position is its local sequence number.
+    private var peerPositions = VersionVector()
+    private var expectingPrivateRows: Set<TopicGeneration> = []
+
+    func positions(of origins: [Origin]) -> VersionVector {
+        var all = peerPositions
+        all.advance(home, .system, to: sequence)
+        return all.restricted(to: origins)
+    }
+
+    /// Advances this node's position in a peer's records, without copying them.
+    func catchUp(with peer: TestLedger) { peerPositions.merge(peer.positions(of: [peer.home])) }
+
+    func expectPrivateRows(in tables: [TopicGeneration]) { expectingPrivateRows.formUnion(tables) }
+
+    func expectsPrivateRows(in table: TopicGeneration) -> Bool { expectingPrivateRows.contains(table) }
+
     /// Receives the changes to topics that another node has written.
     func replicate(from peer: TestLedger) {
         for record in peer.records.map(\.record) where record.origin == peer.home {

@@ -45,6 +45,9 @@ struct TopicConfirmationTests {
         }
     }
 
+    /// Lets a change that adds readers run at once. `BarrierTests` covers its wait.
+    private func skipBarriers() { left.ledger.lowestWireVersion = WireVersions.barriers - 1 }
+
     private func replies(_ bench: Bench) -> [String] { Array(bench.heard.values.joined().dropFirst()) }
 
     @Test("reply only when each node has the records of the other", arguments: [true, false])
@@ -121,6 +124,7 @@ struct TopicConfirmationTests {
 
     @Test("let a client override its own requests without waiting for the replies")
     func pipelined() throws {
+        skipBarriers()
         left.send(create(.ownerOnly), from: alice)
         left.turn()
         for command in [change(to: sharedMask), .destroyTopic(vault), create(.standard)] {
@@ -199,6 +203,7 @@ struct TopicConfirmationTests {
 
     @Test("do not confirm a private mask that only adds rights, while a slow peer still has a public one")
     func widerPrivateMask() throws {
+        skipBarriers()
         left.send(create(.standard), from: alice)
         try exchange()
         _ = left.ledger.changeTopic(vault, retention: nil, permission: .ownerOnly)

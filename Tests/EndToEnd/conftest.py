@@ -86,12 +86,18 @@ def fresh_three():
 
 
 @pytest.fixture
-def held_up():
+def make_held_up_cluster():
+    """Override this fixture to give `held_up` other flags."""
+    return lambda: Cluster(3)
+
+
+@pytest.fixture
+def held_up(make_held_up_cluster):
     """Three nodes, with a TCP relay in front of the first node's bus port (the port for data between nodes).
 
     While the relay is on hold, the first node receives no data from its peers, but it can still send. Gossip continues,
     so no node is considered dead."""
-    cluster = Cluster(3)
+    cluster = make_held_up_cluster()
     host, port = cluster[0].bus.split(":")
     cluster[0].bus = f"127.0.0.2:{port}"
     cluster[0].flags += ["--advertise", host]

@@ -18,6 +18,9 @@ package struct PublishBatch {
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
+        /// The refusal that the client gets if the message is written; nil to acknowledge the message. It is rare, so
+        /// a box keeps the entries small.
+        var doubt: Boxed<Refusal>?
         /// The size of the message in bytes if it is queued behind a row deletion in the same table; otherwise 0. These
         /// bytes count towards the connection's limit on pending data.
         package var heldBytes = 0

@@ -85,9 +85,12 @@ final class Publisher {
 
     /// Checks a publish and adds it to the batch.
     ///
-    /// - Parameter known: the message's topic, if the caller has looked it up already.
+    /// - Parameters:
+    ///   - known: the message's topic, if the caller has looked it up already.
+    ///   - doubt: for a table row, the refusal that the client gets even if the row is written.
     func stage(
-        _ publish: Command.Publish, to known: TopicIndex?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ publish: Command.Publish, to known: TopicIndex?, doubt: Refusal? = nil, _ reference: RequestReference,
+        _ sessionIndex: SessionIndex,
         _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
         let refusal = validator.check(publish, to: known, sessionIndex, &turn)
@@ -107,7 +110,9 @@ final class Publisher {
         // Table rows, retained messages and schedule reports need more checks. Each fails one condition of this guard:
         // a row does not go to a stream, a retained message has headers, and a report goes to a system topic.
         guard definition?.kind == .stream, publish.headers.isEmpty, !publish.topic.isSystem else {
-            return stageWithChecks(publish, to: definition, entry, sessionIndex, &batch)
+            var checked = entry
+            checked.doubt = doubt.map(Boxed.init)
+            return stageWithChecks(publish, to: definition, checked, sessionIndex, &batch)
         }
         if level.waits { context.sessions[sessionIndex].deferReply() }
         let account = context.sessions[sessionIndex].principal.diskAccount(for: .messages)
@@ -221,6 +226,7 @@ final class Publisher {
             // The connection may have closed while its publish was queued.
             guard let sessionIndex = context.sessions.index(of: entry.connection) else { return }
             context.sessions[sessionIndex].noteWrite(receipt.sequence)
+            if let doubt = entry.doubt { return acknowledge(entry, .failure(doubt.value), &turn) }
             // Sending a message ends the user's typing indicator.
             presence.stopTyping(entry.topic, entry.connection, &turn)
             let reply = Reply.published(entry.topic, receipt, entry.acknowledgement)

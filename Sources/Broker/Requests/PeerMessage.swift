@@ -36,6 +36,9 @@ package enum PeerMessage: Sendable {
     /// schedules).
     indirect case registryProbe(RegistryProbe)
     indirect case registryProgress(RegistryProgress)
+    /// Asks which records the receiving node has. See ``Barrier``.
+    indirect case positionProbe(PositionProbe)
+    indirect case positionReport(PositionReport)
     /// Lists the webhook events that were delivered or dropped, so that no other node sends them again. Each event is
     /// identified by its fingerprint.
     case webhooksDone([UInt64])
@@ -55,7 +58,7 @@ package enum PeerMessage: Sendable {
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
         case .numbering, .instruction, .census, .counted: .never
-        case .webhooksDone, .registryProbe, .registryProgress: .never
+        case .webhooksDone, .registryProbe, .registryProgress, .positionProbe, .positionReport: .never
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
             .traced,
@@ -74,7 +77,7 @@ package enum PeerMessage: Sendable {
         case .consumer(.inquiry), .deliveryAcknowledged, .instruction, .registryProbe: self
         case .reply(let id, _, let isLast, let session): .reply(id, payload: [], isLast: isLast, from: session)
         case .consumer(.answer), .consumer(.denied), .consumer(.admitted), .consumer(.returned), .directory: nil
-        case .numbering, .census, .counted, .webhooksDone, .registryProgress: nil
+        case .numbering, .census, .counted, .webhooksDone, .registryProgress, .positionProbe, .positionReport: nil
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: nil
         }
     }
@@ -87,6 +90,15 @@ package enum PeerMessage: Sendable {
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true
+        default: false
+        }
+    }
+
+    /// Whether this message is sent at once and may get lost. A ``Barrier`` repeats its probes, and needs answers even
+    /// from a peer that accepts no more records. Each loop has only one unanswered probe for each barrier and peer.
+    package var skipsQueue: Bool {
+        switch self {
+        case .positionProbe, .positionReport: true
         default: false
         }
     }
@@ -120,6 +132,7 @@ package enum PeerMessage: Sendable {
         case .registryProgress(let progress) where !progress.writers.isEmpty: WireVersions.topicWriters
         case .registryProbe(let probe) where !probe.creators.isEmpty: WireVersions.confirmedCreators
         case .registryProbe, .registryProgress: WireVersions.topicConfirmations
+        case .positionProbe, .positionReport: WireVersions.barriers
         default: WireVersions.peerMessages
         }
     }
@@ -264,6 +277,12 @@ extension PeerMessage {
             writer.u8(progress.writers.isEmpty ? 71 : 74)
             progress.encode(into: &writer)
             writer.registryPositions(progress.writers)
+        case .positionProbe(let probe):
+            writer.u8(75)
+            probe.encode(into: &writer)
+        case .positionReport(let report):
+            writer.u8(76)
+            report.encode(into: &writer)
         case .webhooksDone(let fingerprints):
             writer.u8(60)
             for fingerprint in fingerprints { writer.u64(fingerprint) }
@@ -346,6 +365,8 @@ extension PeerMessage {
             var progress = try RegistryProgress(from: &reader)
             progress.writers = try reader.registryPositions()
             self = .registryProgress(progress)
+        case 75: self = .positionProbe(try PositionProbe(from: &reader))
+        case 76: self = .positionReport(try PositionReport(from: &reader))
         default: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()

@@ -61,6 +61,8 @@ enum Deadline: Hashable {
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.
     /// See ``TopicConfirmations``.
     case topicConfirmations
+    /// It is time to start or check a round of a ``Barrier``.
+    case barrier(Barrier.Goal)
     /// It is time to ask the other nodes to confirm ``PendingInstructions``, or to stop waiting for their answers.
     case instructions
     /// It is time to renew the requests for trace events (``TraceOrder``). It is also time to report traced messages

@@ -15,14 +15,15 @@ extension Shard {
     /// - A heavy publisher's message, while the node has a write backlog. If `mayStopEarly` is false, it is refused.
     /// - A write to a table whose ``RowDeletionQueue`` is full, or a change of a private table's permission while the
     ///   session has writes in that queue. If `mayStopEarly` is false, they are refused.
+    /// - A request that must wait for other nodes (``Barriers``). If `mayStopEarly` is false, it fails.
     /// - The second authentication request in `requests`.
     /// - A request that could change a topic, if too many topic changes are already pending.
     ///
-    /// - Parameter arrival: the local sequence number of the node's newest record when the requests arrived. The
-    ///   requests do not wait for later records. When you retry the requests, pass the same number again.
+    /// - Parameter arrival: nil for new requests. For a retry, pass the result that ``markArrival()`` had when the
+    ///   requests were first postponed.
     /// - Returns: the number of processed requests. It is 0 if the first request must wait.
     @discardableResult package func execute(
-        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: UInt64 = .max,
+        _ requests: [(connection: ConnectionID, request: Request)], mayStopEarly: Bool = false, arrival: Arrival? = nil,
         at now: Now, into effects: inout [ShardEffect]
     ) -> Int {
         var turn = beginTurn(at: now, taking: &effects)
@@ -47,7 +48,8 @@ extension Shard {
                     || (mayStopEarly && publisher.mustWaitForRowDeletions(in: publish.topic))
                 // A publish needs no preparation if its topic is known and there is no delivery backlog.
                 if !mustWait, !deliverer.isBehind, !context.delayedPublishers.hasDeletions,
-                    let topic = context.topics.indexWithoutCopying(of: publish.topic)
+                    let topic = context.topics.indexWithoutCopying(of: publish.topic),
+                    !barriers.mayDelayWrites(to: topic)
                 {
                     count += 1
                     chargeRequest(of: connection, &turn)
@@ -62,14 +64,22 @@ extension Shard {
                 publisher.sequence(&publishes, &turn)
             }
             let request = requests[index].request
+            var verdict = Barriers.Verdict.wait
             if let refusal = gate.refusalOfDelayed(command, sessionIndex, at: now) {
+                verdict = .refuse(refusal)
+            } else if !mustWait,
+                gate.prepare(request, sessionIndex, arrival: arrival?.sequence ?? .max, mayWait: mayStopEarly, &turn)
+            {
+                verdict = barriers.admit(command, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn)
+            }
+            if case .refuse(let refusal) = verdict {
                 count += 1
                 chargeRequest(of: connection, &turn)
                 publisher.sequence(&publishes, &turn)
                 turn.refuse(refusal, connection, request.reference)
                 continue
             }
-            if mustWait || !gate.prepare(request, sessionIndex, arrival: arrival, mayWait: mayStopEarly, &turn) {
+            if case .wait = verdict {
                 let sender = context.sessions[sessionIndex].sender
                 if mustWait { context.delayedPublishers.publishWaited(on: sender, at: turn.now.monotonic) }
                 if mayStopEarly { break }
@@ -81,7 +91,8 @@ extension Shard {
             count += 1
             chargeRequest(of: connection, &turn)
             if case .publish(let publish) = request.command {
-                publisher.stage(publish, to: nil, request.reference, sessionIndex, &publishes, &turn)
+                let doubt: Refusal? = if case .runInDoubt(let refusal) = verdict { refusal } else { nil }
+                publisher.stage(publish, to: nil, doubt: doubt, request.reference, sessionIndex, &publishes, &turn)
             } else if context.isEvicted(sessionIndex) {
                 performAfterEviction(request, sessionIndex, &turn)
             } else {
@@ -264,6 +275,10 @@ extension Shard {
         case .registryProgress(let progress):
             context.topics.confirmations.recordAnswer(progress, &turn)
             sessionHandler.probeAnswered(progress, &turn)
+        case .positionProbe(let probe):
+            let report = probe.answer(from: context.ledger)
+            turn.emit(.peerMessage(.positionReport(report), to: probe.id.origin.node, loop: probe.id.loop))
+        case .positionReport(let report): barriers.record(report, &turn)
         case .webhooksDone: break  // The front sends webhooks.
         case .trace(let order): monitoring.watch(order, &turn)
         case .traced(let report): monitoring.collectTrace(report, &turn)
@@ -291,7 +306,7 @@ extension Shard {
         case .work(let work): groups.declined(work.id, by: work.session, &turn)
         case .registryProbe(let probe):
             context.topics.confirmations.lost(probe, lowestWireVersion: context.ledger.lowestWireVersion, &turn)
-        case .webhooksDone, .registryProgress: break
+        case .webhooksDone, .registryProgress, .positionProbe, .positionReport: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
         // Report a lost instruction only if all nodes support ``UserInstruction``. An older node can never receive an

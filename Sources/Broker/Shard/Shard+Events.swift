@@ -59,6 +59,7 @@ extension Shard {
         }
         topicWorker.closed(connection)
         catchUp.closed(connection)
+        barriers.closed(connection)
         requests.closed(sessionIndex, &turn)
         groupMembers.closed(session.participant, &turn)
         if let consumer = consumers[connection] { consumerLifecycle.close(consumer, because: nil, &turn) }
@@ -144,6 +145,7 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         let change = context.updatePeers(living, at: turn.now)
+        barriers.peersChanged(at: now.monotonic)
         numbering.renewReports(&turn)
         for node in change.lost {
             turn.schedule(.cutOff(node), at: turn.now.monotonic + context.settings.requests.cutOffLimit)
@@ -212,6 +214,7 @@ extension Shard {
             case .closedWildcards: closedWildcards.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
+            case .barrier(let goal): barriers.advance(goal, &turn)
             case .instructions: sessionHandler.instructionsAreDue(&turn)
             case .groups: groups.groupsAreDue(&turn)
             case .groupRecord(let id, let sequence): subscriptionHandler.awaitGroupRecord(id, through: sequence, &turn)

@@ -36,6 +36,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let deliverer: Deliverer
     let publisher: Publisher
     let gate: CommandGate
+    let barriers: Barriers
     let topicWorker: TopicWorker
     let subscriptionHandler: SubscriptionHandler
     let sessionHandler: SessionHandler
@@ -144,6 +145,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         gate = CommandGate(
             context: context, authorizer: authorizer, topicHandler: topicHandler, validator: validator,
             deliverer: deliverer, rowDeletions: rowDeletions)
+        barriers = Barriers(context: context, authorizer: authorizer)
         topicWorker = TopicWorker(
             context: context, topicWork: topicWork, authorizer: authorizer, reads: reads, feeds: feeds,
             catchUp: catchUp, presence: presence, subscriptionLifecycle: subscriptionLifecycle, deliverer: deliverer)
@@ -163,6 +165,11 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
 
     /// When ``advance(to:into:while:)`` must be called next.
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
+
+    /// Returns the current moment. Call this when you postpone requests that have just arrived.
+    package func markArrival() -> Arrival {
+        Arrival(sequence: context.ledger.lastSequence, number: agenda.nextNumber())
+    }
 
     /// Returns the initial value of the counter behind ``Turn/nextNumber()``. The value is pseudorandom, so that each
     /// event loop uses a different range.

@@ -74,6 +74,8 @@ package enum ShardEffect: Sendable {
     /// an effect is done when its message has been queued for the destination node, or returned to the shard's method
     /// `lost`.
     case confirmSending
+    /// The postponed requests of a session may be able to run now. Without this effect, they wait for their next retry.
+    case retryRequests(ConnectionID)
     /// Lists the members who are present in a topic. If there are more than `limit` members, the result says only how
     /// many there are. Pass the result to the shard's method `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)

@@ -162,7 +162,8 @@ struct Agenda {
 
     mutating func cancelRead(_ id: ReadID) { reads[id] = nil }
 
-    fileprivate mutating func nextNumber() -> UInt64 {
+    /// See ``Turn/nextNumber()``.
+    mutating func nextNumber() -> UInt64 {
         lastNumber += 1
         return lastNumber
     }

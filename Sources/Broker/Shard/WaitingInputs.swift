@@ -65,15 +65,16 @@ package struct WaitingInputs {
 }
 
 extension PeerMessage {
-    /// Whether a shard may handle this message at once, ahead of the ``WaitingInputs``. True for two kinds:
+    /// Whether a shard may handle this message at once, ahead of the ``WaitingInputs``. True for these kinds:
     ///
     /// - An acknowledgement of a delivery. It does not depend on any record, and a delay could make the delivery time
     ///   out and be repeated.
     /// - A ``UserInstruction``, because it may revoke a right. If the instruction causes a request, that request is
     ///   checked like a client's request.
+    /// - The messages of a ``Barrier``. They depend only on the ledger.
     package var skipsWaitingInputs: Bool {
         switch self {
-        case .deliveryAcknowledged, .instruction: true
+        case .deliveryAcknowledged, .instruction, .positionProbe, .positionReport: true
         default: false
         }
     }

@@ -12,6 +12,8 @@ struct RowHeads: Sendable {
     /// hold that version and lag behind the node that has replaced it. A restart clears the entries.
     private var shrinkage: [TopicGeneration: [ComposedKey: Int]] = [:]
     private var refusedReaders = RefusedReaders()
+    /// The tables in which a peer is about to write private rows, or has done so. A restart clears the set.
+    var expectingPrivateRows: Set<TopicGeneration> = []
     /// The number of rows, including deleted ones. A large row counts as several: see ``RowSize``. The rows of
     /// `$consumers` do not count.
     private(set) var count: Int
@@ -264,6 +266,7 @@ struct RowHeads: Sendable {
         var weight = Self.weight(of: tables.removeValue(forKey: table) ?? [:])
         for (key, readers) in displaced.removeValue(forKey: table) ?? [:] { weight += readers.weight(key: key.text) }
         for (_, unused) in shrinkage.removeValue(forKey: table) ?? [:] { weight += unused }
+        expectingPrivateRows.remove(table)
         if Self.isLimited(table) { count -= weight }
         if count <= limit { reserveUse.removeAll() }
     }

@@ -74,6 +74,14 @@ package struct Sequencer: Sendable {
     /// The number of known table rows, including deleted ones. A large row counts as several: see ``RowSize``.
     package var rowCount: Int { rows.count }
 
+    /// Notes that tables get private rows. The note may arrive before a table, and lasts until the table is deleted.
+    package mutating func expectPrivateRows(in tables: [TopicGeneration]) {
+        rows.expectingPrivateRows.formUnion(tables.filter { $0.generation > registry.ended($0.name) })
+    }
+
+    /// Whether ``expectPrivateRows(in:)`` was called for a table.
+    package func expectsPrivateRows(in table: TopicGeneration) -> Bool { rows.expectingPrivateRows.contains(table) }
+
     /// Decides which writes the node refuses to save memory.
     package var memoryPressure: MemoryPressure {
         get { shortage.pressure }

@@ -65,6 +65,18 @@ package struct VersionVector: Equatable, Sendable {
         positions.remove(at: index)
     }
 
+    /// Returns a vector with only the positions of these origins.
+    package func restricted(to origins: [Origin]) -> VersionVector {
+        var part = VersionVector()
+        for origin in origins { part.advance(origin, to: positions(of: origin)) }
+        return part
+    }
+
+    /// Whether this vector has reached every position of `other`.
+    package func covers(_ other: VersionVector) -> Bool {
+        other.entries.allSatisfy { self[$0.origin, $0.slot] >= $0.position }
+    }
+
     /// Returns the position of the last record from `origin` in each ``Slot``. The array is empty if `origin` is
     /// unknown.
     package func positions(of origin: Origin) -> [UInt64] {

@@ -22,6 +22,7 @@
 /// - Version 16: a node with a full disk gets deletions of topics ahead of the records that it cannot accept.
 /// - Version 17: a node tells its peers that it is short of memory.
 /// - Version 18: a node reports how severe its shortage of memory is.
+/// - Version 19: nodes report their positions on request, and tell each other which tables get private rows.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -29,7 +30,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...18)
+    package static let spoken = WireVersions(2...19)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -85,6 +86,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let memoryShortages: UInt8 = 17
     /// The first version in which a node reports how severe its shortage of memory is.
     package static let shortageSeverities: UInt8 = 18
+    /// The first version in which a node reports its positions on request, so that its peers can wait for replication.
+    package static let barriers: UInt8 = 19
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -23,7 +23,7 @@ package struct ClientInput<Request> {
         package static var unreadReplies: Self { Self(rawValue: 8) }
         /// A short pause in processing the client's input. The node keeps reading from the socket. The causes are:
         ///
-        /// - The client's next request waits for row deletions in its table.
+        /// - The client's next request waits for row deletions in its table, or for other nodes.
         /// - The client has sent many messages that give the broker no work, such as pings (``NoOpMessages``).
         /// - The client's next request may change a topic, and some event loop has a long backlog of topic changes.
         /// - The client publishes a lot, and the node has a write backlog.

@@ -40,10 +40,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// interface is faster, because the results are not wrapped in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
     private var input = Input()
-    /// The sequence number of the log's newest record at the time when the postponed requests arrived. The requests may
-    /// have to wait until this record is delivered, but never for later records. See
-    /// ``FrontLoop/submit(_:arrival:postponing:)``.
-    private var arrival = UInt64.max
+    /// When the postponed requests arrived. See ``FrontLoop/submit(_:arrival:postponing:)``.
+    private var arrival: Arrival?
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
@@ -84,7 +82,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         for request in dialect.finalRequests() { append(request, of: connection, to: &requests) }
         guard !requests.isEmpty else { return }
         stage = .ending
-        execute(requests, arrival: .max, mayPostpone: true)
+        execute(requests, arrival: nil, mayPostpone: true)
     }
 
     override var heldBytes: Int { super.heldBytes + input.heldBytes }
@@ -191,7 +189,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     private func restUntilRetry() {
         input.pause(for: .rest)
-        loop.retries.schedule { self.endRest() }
+        loop.retries.schedule(for: connection) { self.endRest() }
     }
 
     private func endRest() {
@@ -229,7 +227,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if input.hasPostponedRequests, !input.hasQueuedRequests || !input.allRequestsSatisfy({ $0.isYield }) {
             input.postpone(requests: requests.map(Postponed.request))
         } else {
-            execute(requests, arrival: .max, mayPostpone: mayPostpone)
+            execute(requests, arrival: nil, mayPostpone: mayPostpone)
             if input.hasPostponedRequests { scheduleTurn() }
         }
     }
@@ -277,7 +275,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// Queues work behind the postponed requests, and asks for a turn.
     private func postpone(_ work: [Postponed]) {
         // If the queue is empty, `arrival` is left over from requests that have already run. Reset it.
-        if !input.hasPostponedRequests { arrival = .max }
+        if !input.hasPostponedRequests { arrival = nil }
         input.postpone(requests: work)
         scheduleTurn()
     }
@@ -329,7 +327,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     private func execute(
-        _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64, mayPostpone: Bool
+        _ requests: [(connection: ConnectionID, request: Request)], arrival: Arrival?, mayPostpone: Bool
     ) {
         let requests = transport == nil ? droppingConsumerOpenings(from: requests) : requests
         // Submitting also delivers other clients' messages. The requests and their replies are measured separately.

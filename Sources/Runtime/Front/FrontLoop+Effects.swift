@@ -35,6 +35,7 @@ extension FrontLoop {
         case .confirmSending: services.afterSending { [port] in port.run { $0.peerMessages.sendingConfirmed(on: $0) } }
         case .presence(let id, let topic, let limit): reads.listPresence(id, of: topic, limit: limit, on: self)
         case .hold(let connection): client(connection)?.pauseReading()
+        case .retryRequests(let session): retries.retryNow(shard.root(of: session))
         case .release(let connection): client(connection)?.resumeReading()
         case .record(let action, let user, let connection):
             services.record(AuditEntry(action, by: user, from: address(of: connection)))

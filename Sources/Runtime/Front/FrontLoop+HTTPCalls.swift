@@ -54,7 +54,7 @@ extension FrontLoop {
             submit(requests) { postponed = PostponedRequests($0, of: connection, arrival: $1, on: self) }
         }
         return hadTime
-            ? postponed : PostponedRequests(requests[...], of: connection, arrival: ledger.lastSequence, on: self)
+            ? postponed : PostponedRequests(requests[...], of: connection, arrival: shard.markArrival(), on: self)
     }
 }
 
@@ -63,14 +63,14 @@ extension FrontLoop {
 final class PostponedRequests: ScheduledInput {
     var usage = RecentUsage()
     private let connection: ConnectionID
-    private let arrival: UInt64
+    private let arrival: Arrival
     private let loop: FrontLoop
     private var requests: [(connection: ConnectionID, request: Request)] = []
 
     /// - Parameter arrival: see ``FrontLoop/submit(_:arrival:postponing:)``.
     fileprivate init(
         _ requests: ArraySlice<(connection: ConnectionID, request: Request)>, of connection: ConnectionID,
-        arrival: UInt64, on loop: FrontLoop
+        arrival: Arrival, on loop: FrontLoop
     ) {
         self.connection = connection
         self.arrival = arrival
@@ -100,7 +100,7 @@ final class PostponedRequests: ScheduledInput {
         guard !loop.isStopping, loop.sessions.owner(of: connection) != nil else { return }
         loop.submit(due, arrival: arrival) { rest, _ in
             requests = Array(rest)
-            loop.retries.schedule { self.loop.input.enqueue(self, waitingBytes: 0) }
+            loop.retries.schedule(for: connection) { self.loop.input.enqueue(self, waitingBytes: 0) }
         }
     }
 

@@ -266,7 +266,7 @@ package final class FrontLoop {
     /// method only if the requests never wait, or if their connection is closing.
     ///
     /// - Parameter arrival: see ``submit(_:arrival:postponing:)``.
-    func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max) {
+    func submit(_ requests: [(connection: ConnectionID, request: Request)], arrival: Arrival? = nil) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
         var requests = requests
@@ -308,17 +308,16 @@ package final class FrontLoop {
     /// - The request comes from a heavy publisher, and the node has a write backlog.
     /// - This event loop must first deliver earlier records.
     /// - The request may change a topic, and some loop has a long backlog of topic changes.
+    /// - The request could expose private data while a node lags behind.
     /// - An earlier one of `requests` has a token to verify.
     /// - The queue of ``WaitingInputs`` is full.
     ///
     /// - Parameters:
-    ///   - arrival: omit this parameter for new requests. For a retry, pass the sequence number that `postpone`
-    ///     received. It identifies the last record that was in the log when the requests arrived. The requests do not
-    ///     wait for later records.
+    ///   - arrival: omit this parameter for new requests. For a retry, pass the value that `postpone` received.
     ///   - postpone: receives the remaining requests, if there are any. It is called before any reply is sent.
     func submit(
-        _ requests: [(connection: ConnectionID, request: Request)], arrival: UInt64 = .max,
-        postponing postpone: (ArraySlice<(connection: ConnectionID, request: Request)>, _ arrival: UInt64) -> Void
+        _ requests: [(connection: ConnectionID, request: Request)], arrival: Arrival? = nil,
+        postponing postpone: (ArraySlice<(connection: ConnectionID, request: Request)>, _ arrival: Arrival) -> Void
     ) {
         catchUpIfPolling()
         let isDeliveryUnderway = isBehind && isDeliveryDue
@@ -328,7 +327,7 @@ package final class FrontLoop {
             if let end = Self.indexAfterToken(in: requests) { ready = Array(requests[..<end]) }
             count = shard.execute(ready, mayStopEarly: true, arrival: arrival, at: settings.clock(), into: &effects)
         }
-        if count < requests.count { postpone(requests[count...], min(arrival, ledger.lastSequence)) }
+        if count < requests.count { postpone(requests[count...], arrival ?? shard.markArrival()) }
         // If all requests ran and a delivery is already scheduled, just send the replies. Otherwise, deliver records
         // now. The time that this takes counts as part of this client's turn.
         if isDeliveryUnderway, count == requests.count { executeEffects() } else { finishRequests() }

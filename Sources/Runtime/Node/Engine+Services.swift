@@ -86,6 +86,7 @@ extension Engine: NodeServices {
             let envelope = Envelope(
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
                 mayUseReserve: peerMessage.mayUseReserve, outlastsOutage: peerMessage.outlastsOutage,
+                skipsQueue: peerMessage.skipsQueue,
                 series: peerMessage.series, peerMessage.encoded)
             if !control.send(peerMessage, in: envelope) { loops[sender]?.returnUndelivered(peerMessage) }
         }

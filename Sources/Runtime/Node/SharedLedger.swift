@@ -217,6 +217,11 @@ package final class SharedLedger: Sendable {
         return state.withLock { $0.sequencer.reserveMemory(for: draft, at: now) }.map { Refusal($0, draft.topic) }
     }
 
+    /// See ``Ledger/expectPrivateRows(in:)``.
+    func expectPrivateRows(in tables: [TopicGeneration]) {
+        state.withLock { $0.sequencer.expectPrivateRows(in: tables) }
+    }
+
     /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
     /// the event loops, the log and the control plane.
     ///
@@ -410,6 +415,16 @@ package final class LoopLedger: Ledger, Sendable {
     package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
 
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
+
+    package func positions(of origins: [Origin]) -> VersionVector { shared.read { $0.vector.restricted(to: origins) } }
+
+    package func expectPrivateRows(in tables: [TopicGeneration]) { shared.expectPrivateRows(in: tables) }
+
+    package func expectsPrivateRows(in table: TopicGeneration) -> Bool {
+        shared.read { $0.expectsPrivateRows(in: table) }
+    }
+
+    package var unavailableReason: String? { shared.unavailableReason }
 
     package func topicWriters(since oldest: WallTime) -> [Origin: UInt64] {
         shared.read { $0.topicWriters }.positions(since: oldest)

@@ -16,6 +16,14 @@ final class LoopLedger: Ledger {
 
     func registryPosition(of origin: Origin) -> UInt64 { ledger.sequencer.vector[origin, .system] }
 
+    func positions(of origins: [Origin]) -> VersionVector { ledger.sequencer.vector.restricted(to: origins) }
+
+    func expectPrivateRows(in tables: [TopicGeneration]) { ledger.sequencer.expectPrivateRows(in: tables) }
+
+    func expectsPrivateRows(in table: TopicGeneration) -> Bool { ledger.sequencer.expectsPrivateRows(in: table) }
+
+    var unavailableReason: String? { ledger.unavailableReason }
+
     func topicWriters(since oldest: WallTime) -> [Origin: UInt64] {
         ledger.sequencer.topicWriters.positions(since: oldest)
     }

@@ -25,7 +25,7 @@ final class VirtualLoop {
     private var isStepScheduled = false
     private var waitingInputs = WaitingInputs()
     /// The requests that wait for the delivery of earlier records, oldest first.
-    private var postponed: [(session: ConnectionID, requests: [Request], arrival: UInt64)] = []
+    private var postponed: [(session: ConnectionID, requests: [Request], arrival: Arrival)] = []
 
     init(process: VirtualProcess, index: Int) {
         self.process = process
@@ -105,19 +105,19 @@ final class VirtualLoop {
     }
 
     func submit(_ requests: [Request], from connection: ConnectionID) {
-        submit(requests, of: connection, arrival: .max)
+        submit(requests, of: connection, arrival: nil)
         deliver()
     }
 
     /// Submits requests, and postpones those that must wait. The requests of one session stay in order.
-    private func submit(_ requests: [Request], of session: ConnectionID, arrival: UInt64) {
+    private func submit(_ requests: [Request], of session: ConnectionID, arrival: Arrival?) {
         var count = 0
         if !postponed.contains(where: { $0.session == session }) {
             count = shard.execute(
                 requests.map { (session, $0) }, mayStopEarly: true, arrival: arrival, at: now, into: &effects)
         }
         guard count < requests.count else { return }
-        postponed.append((session, Array(requests[count...]), min(arrival, ledger.lastSequence)))
+        postponed.append((session, Array(requests[count...]), arrival ?? shard.markArrival()))
     }
 
     /// Runs `input` once the shard has delivered the records up to the local sequence number `sequence`.
@@ -330,6 +330,7 @@ final class VirtualLoop {
             process.post(.confirmAnnouncements(loop: index, id: id.rawValue))
         case .peerMessage(let peerMessage, let node, let loop):
             process.send(peerMessage, to: node, loop: loop, from: index)
+        case .retryRequests: break  // This loop retries in every step.
         case .confirmSending:
             process.after(.zero) { [weak self] in
                 self?.afterDelivering(through: 0) { $0.shard.sendingConfirmed(into: &$0.effects) }

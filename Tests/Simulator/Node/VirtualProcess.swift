@@ -129,6 +129,7 @@ package final class VirtualProcess {
                 Envelope(
                     to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy,
                     mayUseReserve: peerMessage.mayUseReserve, outlastsOutage: peerMessage.outlastsOutage,
+                    skipsQueue: peerMessage.skipsQueue,
                     peerMessage.encoded)))
     }
 

@@ -1,0 +1,219 @@
+import Model
+
+/// Delays the requests that would expose private data if a node lagged behind. Any client can cause such a lag, just by
+/// writing a lot.
+///
+/// | request | risk | waits until |
+/// |---|---|---|
+/// | a write without `readers` | it inherits outdated readers, or none | this node is current |
+/// | the first write with `readers` | peers do not know that the rule above applies | the peers expect private rows |
+/// | a mask that adds readers | they read data that a lagging node has not removed yet | all nodes are current |
+///
+/// The first rule applies only to tables that have or expect private rows. Tables that require readers need neither of
+/// the first two. No request waits for a peer that has been given up, so both sides of a partition go on.
+final class Barriers {
+    /// When `announced` reaches this size, it is emptied. The tables are then announced again.
+    private static let announcedLimit = 16_384
+    /// If a round lasts this long, its senders count as delayed (``DelayedPublishers``).
+    private static let noticeableDelay = Duration.milliseconds(500)
+    /// How long the rounds wait for the records of a run that has ended.
+    private static let endedRunMemory = Duration.seconds(600)
+    /// The maximum length of `endedRuns`. The oldest run is dropped first.
+    private static let endedRunLimit = 64
+
+    private let context: ShardContext
+    private let authorizer: Authorizer
+    private var announcing = Barrier(.peersExpectPrivateRows)
+    private var thisNode = Barrier(.thisNodeIsCurrent)
+    private var allNodes = Barrier(.allNodesAreCurrent)
+    /// The peers that may be serving clients.
+    private var awaited: Set<NodeID> = []
+    private var liveRuns: Set<Origin> = []
+    /// The runs of peers that have ended within ``endedRunMemory``, oldest first. The other nodes may still be passing
+    /// on their last records.
+    private var endedRuns: [(run: Origin, end: MonotonicTime)] = []
+    /// The tables in which all of `awaited` expect private rows.
+    private var announced: Set<TopicGeneration> = []
+
+    /// What happens to a request.
+    enum Verdict {
+        case run
+        /// The request runs, but its client gets this refusal.
+        case runInDoubt(Refusal)
+        case wait
+        case refuse(Refusal)
+    }
+
+    /// What a request waits for.
+    private struct Need {
+        let goal: Barrier.Goal
+        var table: TopicGeneration?
+        /// The local sequence number of the session's last write. It may have arrived in the same batch as the request.
+        var lastWrite: UInt64 = 0
+    }
+
+    init(context: ShardContext, authorizer: Authorizer) {
+        self.context = context
+        self.authorizer = authorizer
+    }
+
+    private subscript(goal: Barrier.Goal) -> Barrier {
+        _read {
+            switch goal {
+            case .peersExpectPrivateRows: yield announcing
+            case .thisNodeIsCurrent: yield thisNode
+            case .allNodesAreCurrent: yield allNodes
+            }
+        }
+        _modify {
+            switch goal {
+            case .peersExpectPrivateRows: yield &announcing
+            case .thisNodeIsCurrent: yield &thisNode
+            case .allNodesAreCurrent: yield &allNodes
+            }
+        }
+    }
+
+    // MARK: Requests
+
+    /// A quick check for publishes. If it is false, ``admit(_:_:arrival:mayWait:_:)`` is not needed.
+    func mayDelayWrites(to topic: TopicIndex) -> Bool {
+        !awaited.isEmpty && context.topics[topic].definition.kind == .table
+    }
+
+    /// Decides whether a command may run now. If it must wait, this method starts the work that it waits for.
+    ///
+    /// - Parameters:
+    ///   - arrival: nil if the command has just arrived.
+    ///   - mayWait: whether the caller can retry the command later.
+    func admit(_ command: Command, _ sessionIndex: SessionIndex, arrival: Arrival?, mayWait: Bool, _ turn: inout Turn)
+        -> Verdict
+    {
+        guard !awaited.isEmpty, let need = need(of: command, sessionIndex, at: turn.now) else { return .run }
+        // A private write must not be refused: a later write without readers would then create a public row.
+        func fail(_ refusal: Refusal) -> Verdict { need.table == nil ? .refuse(refusal) : .runInDoubt(refusal) }
+        if let arrival {
+            if need.table == nil, self[need.goal].hasSucceeded(since: arrival, covering: need.lastWrite) { return .run }
+            if self[need.goal].hasFailed(since: arrival) { return fail(Self.refusal(for: need.goal)) }
+        }
+        guard mayWait else { return fail(Self.refusal(for: need.goal)) }
+        // A node that refuses writes cannot catch up either.
+        if let reason = context.ledger.unavailableReason { return fail(.unavailable(reason)) }
+        let (connection, sender) = (context.sessions[sessionIndex].connection, context.sessions[sessionIndex].sender)
+        self[need.goal].enqueue(connection, arrival: arrival, covering: need.lastWrite, announcing: need.table, &turn)
+        if self[need.goal].duration(at: turn.now.monotonic) >= Self.noticeableDelay {
+            context.delayedPublishers.publishWaited(on: sender, at: turn.now.monotonic)
+        }
+        return .wait
+    }
+
+    private func need(of command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Need? {
+        switch command {
+        case .publish(let publish):
+            guard let topic = context.topics.index(of: publish.topic), mayDelayWrites(to: topic),
+                let need = need(ofWriteWith: publish.readers, to: topic)
+            else { return nil }
+            return applies(to: .write, topic, sessionIndex, at: now) ? need : nil
+        case .changeTopic(let name, _, let permission?):
+            guard let topic = context.topics.index(of: name),
+                permission.addsReaders(to: context.topics[topic].definition.settings.permission),
+                applies(to: .manage, topic, sessionIndex, at: now)
+            else { return nil }
+            return Need(goal: .allNodesAreCurrent, lastWrite: context.sessions[sessionIndex].lastWrite)
+        default: return nil
+        }
+    }
+
+    private func need(ofWriteWith readers: RowDraft.Readers, to topic: TopicIndex) -> Need? {
+        let name = context.topics[topic].name
+        let table = TopicGeneration(name: name, generation: context.topics[topic].definition.generation)
+        let need: Need
+        switch readers {
+        case .changed(nil): return nil
+        case .changed:
+            guard !announced.contains(table) else { return nil }
+            need = Need(goal: .peersExpectPrivateRows, table: table)
+        case .kept:
+            guard context.topics[topic].isRestricted || context.ledger.expectsPrivateRows(in: table) else { return nil }
+            need = Need(goal: .thisNodeIsCurrent)
+        }
+        return context.access.requiresReaders(in: name) ? nil : need
+    }
+
+    /// Whether an action goes through a barrier. One without permission does not, because a wait would reveal the
+    /// topic. Older nodes do not answer probes.
+    private func applies(to action: AccessAction, _ topic: TopicIndex, _ sessionIndex: SessionIndex, at now: Now)
+        -> Bool
+    {
+        guard context.ledger.lowestWireVersion >= WireVersions.barriers,
+            authorizer.admitRequest(sessionIndex, at: now) == nil
+        else { return false }
+        let (definition, principal) = (context.topics[topic].definition, context.sessions[sessionIndex].principal)
+        return context.access.refusal(of: action, on: definition.name, definition, for: principal) == nil
+    }
+
+    private static func refusal(for goal: Barrier.Goal) -> Refusal {
+        switch goal {
+        case .peersExpectPrivateRows:
+            .unavailable(
+                "the row was written, but a slow node may not know that the table has private rows: "
+                    + "repeat the write until it succeeds, and send \"readers\" until then")
+        case .thisNodeIsCurrent:
+            .unavailable(
+                "the row was not written, because this node may not know its current readers: "
+                    + "send \"readers\", or try again")
+        case .allNodesAreCurrent:
+            .unavailable(
+                "the topic was not changed, because a slow node could show removed data to the new readers: "
+                    + "try again")
+        }
+    }
+
+    // MARK: Events
+
+    /// Handles the deadline of a barrier.
+    func advance(_ goal: Barrier.Goal, _ turn: inout Turn) {
+        endedRuns.removeAll { turn.now.monotonic - $0.end > Self.endedRunMemory }
+        let runs: [Origin] = liveRuns.sorted() + endedRuns.map(\.run)
+        noteAnnounced(self[goal].advance(awaiting: awaited, covering: runs, context, &turn))
+    }
+
+    /// Handles a peer's answer to a probe.
+    func record(_ report: PositionReport, _ turn: inout Turn) {
+        for goal in Barrier.Goal.allCases where self[goal].record(report) {
+            noteAnnounced(self[goal].endRoundIfDone(awaiting: awaited, context.ledger, &turn) ?? [])
+        }
+    }
+
+    private func noteAnnounced(_ tables: [TopicGeneration]) {
+        if announced.count + tables.count > Self.announcedLimit { announced = [] }
+        announced.formUnion(tables)
+    }
+
+    /// Call this after the context's peers have changed.
+    func peersChanged(at now: MonotonicTime) {
+        let (peers, runs) = (context.peers.possiblyServing, context.peers.runs)
+        if !peers.isSubset(of: awaited) || !runs.isSubset(of: liveRuns) {
+            announced = []
+            announcing.discardAnswers()
+        }
+        endedRuns.removeAll { runs.contains($0.run) }
+        endedRuns += liveRuns.subtracting(runs).sorted().map { ($0, now) }
+        endedRuns = endedRuns.suffix(Self.endedRunLimit)
+        (awaited, liveRuns) = (peers, runs)
+    }
+
+    func closed(_ connection: ConnectionID) {
+        for goal in Barrier.Goal.allCases { self[goal].remove(connection) }
+    }
+}
+
+extension PermissionMask {
+    /// Whether this mask lets somebody read whom `old` does not.
+    fileprivate func addsReaders(to old: PermissionMask) -> Bool {
+        old.isPrivate
+            && [(guest, old.guest), (owner, old.owner), (group, old.group)].contains { new, old in
+                new.contains(.read) && !old.contains(.read)
+            }
+    }
+}
