@@ -69,6 +69,10 @@ extension RowHead {
         let isScheduled = writerHash == RowHead.writerHash(of: Schedule.publisher)
         if readers == lost, isDeleted || ((hasSameWriter || isScheduled) && !loser.isDeleted) { return false }
         if loser.isDeleted { return true }
+        // An earlier write cannot be based on `loser`, even if the same user made both. Within one millisecond, the
+        // timestamps of two nodes do not say which write was earlier.
+        let (own, other) = (rank.stamp, loser.rank.stamp)
+        if own.origin != other.origin, own.time.wall <= other.time.wall, !lost.covers(readers) { return true }
         if let message, message.event != RowEvent.update.rawValue { return true }
         // A scheduled write does not say whose schedule it was, so its publisher proves nothing.
         if !isScheduled {

@@ -58,6 +58,16 @@ struct RowTests {
         #expect(batch.compactMap(\.record.message?.row?.revision) == [1, 2, 3, 4])
     }
 
+    @Test("asks for readers if the user's earlier public write has beaten her private one", arguments: [-1, 0, 1])
+    func earlierWriteWins(milliseconds: Int64) throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        let onlyAda = RowReaders(users: ["ada"], groups: [])
+        _ = try sequencer.publish(draft("a", "1", readers: .changed(onlyAda)), at: wall, into: &batch).get()
+        _ = sequencer.admit(record("a", revision: 2, position: 1, after: milliseconds), at: wall, into: &batch)
+        let result = sequencer.publish(draft("a", "2"), at: wall, into: &batch)
+        #expect((result == .failure(.rowNeedsReaders)) == (milliseconds <= 0))
+    }
+
     @Test("refuses a row with readers if the topic has become a stream")
     func readersInStream() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (Sequencer(start: SequencerStart(origin: own)), [])
