@@ -36,6 +36,26 @@ struct JoinRateTests {
         #expect(later == [true, true])
     }
 
+    @Test("is also slowed down if it joins the presence of topics, and leaves by disconnecting")
+    func presenceChurn() {
+        let bench = Bench()
+        let names: [String] = (0..<1_000).map { "room\($0)" }
+        for name in names { bench.create(name) }
+        let join = Command.subscribe(Command.Subscribe(filters: names.map(filter), presence: .member))
+        func countJoins(as user: String) -> Int {
+            let client = bench.open(0, Principal(user: user, roles: ["user"]))
+            bench.send(join, from: client)
+            bench.runUntilIdle()
+            bench.run { $0.closed(client, into: &$1) }
+            bench.runUntilIdle()
+            _ = bench.announced(echoing: false)
+            return bench.lines(client).count { $0.hasPrefix("subscribed") }
+        }
+        let count = (0..<30).reduce(0) { sum, _ in sum + countJoins(as: "ann") }
+        #expect((25_000..<27_000).contains(count), "the burst, and a few more while the clock advances")
+        #expect(countJoins(as: "bob") == 1_000)
+    }
+
     @Test("slows down only the same address if it is anonymous")
     func anonymous() {
         let bench = Bench()

@@ -4,7 +4,7 @@ import Model
 ///
 /// Four actions count as a change: leaving a topic, replacing the presence state, starting to type, and logging in as
 /// another user. Joining a topic and closing the connection do not count, so that many connections of one user can
-/// reconnect at the same time.
+/// reconnect at the same time. Joins have a higher limit of their own (``ShardContext/admitJoins(_:of:at:)``).
 ///
 /// A client that has made too many changes can still leave topics, but it cannot join any. This slows down a client
 /// that keeps joining and leaving.

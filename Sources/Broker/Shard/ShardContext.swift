@@ -240,13 +240,14 @@ package final class ShardContext {
 extension ShardContext {
     /// The rate for one user on one node. The loops divide it, because each must apply the changes of all of them.
     private static let joinsPerSecond = 1_000
-    /// Enough for the most responders and group members that a loop can have, if they all reconnect at once.
+    /// Enough for the most responders and members that a loop can have, if they all reconnect at once.
     private static let joinBurst = 25_000
 
-    /// Counts subscriptions as a responder or group member. Returns false if the user has exceeded the rate for them.
+    /// Counts subscriptions as a responder, group member or topic member. Returns false if the user has exceeded the
+    /// rate for them.
     ///
-    /// Every event loop of every node must apply each join at once. Leaving needs no limit, because it follows a
-    /// join.
+    /// Every node must apply each join, and so must each of its event loops. Leaving needs no limit, because it follows
+    /// a join.
     func admitJoins(_ count: Int, of sessionIndex: SessionIndex, at now: MonotonicTime) -> Bool {
         guard count > 0 else { return true }
         let user = account(of: sessionIndex)

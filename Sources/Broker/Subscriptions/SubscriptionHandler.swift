@@ -113,7 +113,8 @@ final class SubscriptionHandler {
             }
             if let refusal = context.cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.hasWildcard || command.filters.count > 1 { try since?.checkForSeveralTopics() }
-            if consumes, !context.admitJoins(1, of: sessionIndex, at: turn.now.monotonic) { throw Refusal.rateLimited }
+            let joins = consumes || (command.presence == .member && causesPresenceEvent(command, filter, sessionIndex))
+            if joins, !context.admitJoins(1, of: sessionIndex, at: turn.now.monotonic) { throw Refusal.rateLimited }
             guard context.admitAnnouncements(announcementCount(command, filter, sessionIndex), of: sessionIndex) else {
                 throw Refusal.peerIsShortOfMemory
             }
