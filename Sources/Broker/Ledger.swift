@@ -73,6 +73,9 @@ package protocol Ledger: AnyObject {
     /// Returns how far this node has got in the journals of some origins. The records may not be on disk yet.
     func positions(of origins: [Origin]) -> VersionVector
 
+    /// How often this node has skipped records because a peer no longer had them. A skip advances the positions too.
+    var skipCount: UInt64 { get }
+
     /// Notes, for all event loops, that these tables get private rows. See ``Barriers``.
     func expectPrivateRows(in tables: [TopicGeneration])
 
@@ -179,6 +182,9 @@ extension Ledger {
 
     /// By default, a ledger has no peers that could ask for its positions.
     package func positions(of origins: [Origin]) -> VersionVector { VersionVector() }
+
+    /// By default, a ledger skips no records.
+    package var skipCount: UInt64 { 0 }
 
     /// By default, a ledger has no peers that could announce private rows.
     package func expectPrivateRows(in tables: [TopicGeneration]) {}

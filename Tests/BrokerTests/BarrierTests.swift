@@ -4,6 +4,8 @@ import Testing
 
 @Suite("A request that a lagging node could turn into a leak")
 struct BarrierTests {
+    typealias Kind = TopicDefinition.Kind
+
     private let nodes = (1...3).map { Bench(ledger: TestLedger(home: TestLedger.origin($0))) }
     /// Alice owns the topics, and is connected to the first node.
     private let alice: ConnectionID
@@ -124,7 +126,9 @@ struct BarrierTests {
     @Test("announces more tables than fit into one probe")
     func manyTables() throws {
         let clients = (1...100).map { own.open($0) }
-        for client in clients { own.create("t\(client.index)", kind: .table) }
+        for client in clients {
+            for node in nodes { node.create("t\(client.index)", kind: .table) }
+        }
         let writes = clients.map { submit(write(readers: .changed(onlyAlice), to: "t\($0.index)"), from: $0) }
         for _ in 0..<4 {
             try exchange()
@@ -132,6 +136,49 @@ struct BarrierTests {
         }
         #expect(writes.allSatisfy { $0.isDone })
         #expect(nodes[2].ledger.expectsPrivateRows(in: TopicGeneration(name: topic("t100"), generation: 1)))
+    }
+
+    @Test("does not confirm a private row while a peer lacks its table", arguments: [nil, .stream, .table] as [Kind?])
+    func missingTable(other: Kind?) throws {
+        for node in nodes.prefix(2) {
+            if other == .table {
+                node.create("new", kind: .table)
+                _ = node.ledger.destroyTopic(topic("new"))
+            }
+            node.create("new", kind: .table)
+        }
+        if let other { nodes[2].create("new", kind: other) }
+        let (first, bystander) = (submit(write(readers: .changed(onlyAlice), to: "new")), own.open(1))
+        let unrelated = submit(write(readers: .changed(onlyAlice)), from: bystander)
+        try exchange(retrying: first)
+        retry(unrelated, from: bystander)
+        #expect(unrelated.isDone)
+        try exchange(for: 9_000, retrying: first)
+        #expect(!first.isDone)
+        try exchange(for: 1_500, retrying: first)
+        #expect(refusals.first?.contains("the row was written") == true)
+    }
+
+    @Test("confirms a private row once the last peer has its table")
+    func lateTable() throws {
+        for node in nodes.prefix(2) { node.create("new", kind: .table) }
+        let first = submit(write(readers: .changed(onlyAlice), to: "new"))
+        try exchange(retrying: first)
+        nodes[2].create("new", kind: .table)
+        try exchange(for: 400, retrying: first)
+        #expect(first.isDone && refusals == [])
+    }
+
+    @Test("deletes a row of a private table only after this node has the records of its peers")
+    func deletion() throws {
+        nodes[1].create("missed")
+        #expect(submit(write(to: "vault"), write("null")).isDone)
+        let deletion = submit(write("null", to: "vault"))
+        try exchange(retrying: deletion)
+        #expect(!deletion.isDone)
+        catchUp()
+        try exchange(retrying: deletion)
+        #expect(deletion.isDone)
     }
 
     @Test("inherits readers only after this node has the records of its peers")
@@ -143,6 +190,21 @@ struct BarrierTests {
         catchUp()
         try exchange(for: 100, retrying: updates)
         #expect(updates.isDone && refusals == [])
+    }
+
+    @Test("also waits for later records if a node has skipped some", arguments: [(0, false), (0, true), (2, true)])
+    func skippedRecords(laggard: Int, opens: Bool) throws {
+        missPrivateRow()
+        let pending = submit(opens ? opening : write())
+        try exchange(retrying: pending)
+        catchUp()
+        nodes[laggard].ledger.skipCount += 1
+        nodes[1].create("replacement")
+        try exchange(for: 1_000, retrying: pending)
+        #expect(!pending.isDone)
+        catchUp()
+        try exchange(for: 400, retrying: pending)
+        #expect(pending.isDone && refusals == [])
     }
 
     @Test("does not rely on a round that began before it arrived")
@@ -260,7 +322,7 @@ struct BarrierTests {
     func cannotWait() {
         missPrivateRow()
         own.send(write(), from: alice)
-        #expect(refusals.first?.contains("the row was not written") == true)
+        #expect(refusals.first?.contains("the row was not changed") == true)
         own.ledger.unavailableReason = "the disk is full"
         #expect(submit(write()).isDone)
         #expect(refusals == [Words.of(Reply.refused(.unavailable("the disk is full")))])

@@ -193,6 +193,7 @@ final class TestLedger: Ledger {
     func topicWriters(since oldest: WallTime) -> [Origin: UInt64] { registryPositions.filter { $0.key != home } }
 
     var unavailableReason: String?
+    var skipCount: UInt64 = 0
     /// How far this node has got in its peers' records. Its own position is its local sequence number.
     private var peerPositions = VersionVector()
     private var expectingPrivateRows: Set<TopicGeneration> = []

@@ -75,15 +75,49 @@ def test_the_first_private_row_is_not_confirmed_before_a_lagging_node_expects_it
     assert ann.other()["ok"]
 
 
+@pytest.mark.parametrize("earlier", [None, {"users": ["ann", "eve"]}], ids=["public", "shared"])
+def test_an_update_is_refused_if_the_users_own_restriction_has_lost_a_conflict(held_up, connect, earlier):
+    cluster, relay = held_up
+    ann, late = connect(cluster[1], ANN), connect(cluster[0], ANN)
+    ann.create("rows", kind="table", permission=EVERYBODY)
+    for client in (ann, late):
+        client.publish("rows", "other", key="other", readers=ONLY_ANN)
+    relay.hold()
+    for draft in (1, 2):
+        ann.publish("rows", draft, key="pin", readers=earlier)
+    late.publish("rows", "private", key="pin", readers=ONLY_ANN)
+    relay.resume()
+    cluster.await_equal_vectors()
+    for client in (ann, late):
+        with pytest.raises(Refused, match="INVALID_MESSAGE"):
+            client.publish("rows", "secret", key="pin")
+
+
+def test_a_deletion_on_a_lagging_node_does_not_lose_against_earlier_writes(held_up, connect):
+    cluster, relay = held_up
+    ann, late = connect(cluster[1], ANN), connect(cluster[0], ANN)
+    ann.create("rows", kind="table", permission=OWNER_ONLY)
+    ann.publish("rows", "old", key="pin")
+    cluster.await_equal_vectors()
+    relay.hold()
+    for _ in range(2):
+        ann.publish("rows", "secret", key="pin")
+    send(late, "publish", key="pin", message=None)
+    relay.resume()
+    assert late.other()["ok"]
+    late.ask("set-topic-permission", topicName="rows", permission=EVERYBODY)
+    assert all("secret" not in seen_by_eve(node) for node in cluster)
+
+
 @pytest.mark.parametrize("opener", [0, 2], ids=["on the lagging node", "on a third node"])
-def test_a_table_is_opened_only_after_all_nodes_have_deleted_its_row(held_up, connect, opener):
+def test_a_table_is_opened_only_after_all_nodes_have_replaced_its_row(held_up, connect, opener):
     cluster, relay = held_up
     ann, manager = connect(cluster[1], ANN), connect(cluster[opener], ANN)
     ann.create("rows", kind="table", permission=OWNER_ONLY)
     ann.publish("rows", "secret", key="pin")
     cluster.await_equal_vectors()
     relay.hold()
-    ann.publish("rows", None, key="pin", ack="stored")
+    ann.publish("rows", "removed", key="pin", ack="stored")
     send(manager, "set-topic-permission", permission=EVERYBODY)
     assert all(node.call("GET", ROWS, token=EVE)[0] == 403 for node in cluster)
     relay.resume()

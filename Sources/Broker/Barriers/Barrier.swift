@@ -9,12 +9,20 @@ import Model
 struct Barrier {
     /// What is true when a round has succeeded.
     enum Goal: CaseIterable {
-        /// Every peer knows that the round's tables get private rows.
+        /// Every peer has been told that the round's tables get private rows. See ``Announcements``.
         case peersExpectPrivateRows
         /// This node has every record that a peer had when the round began.
         case thisNodeIsCurrent
         /// Every node has every record that any node had when the round began.
         case allNodesAreCurrent
+    }
+
+    /// What a successful round has achieved for its tables.
+    struct Announcements {
+        /// The tables in which every peer expects private rows.
+        var confirmed: [TopicGeneration] = []
+        /// The tables that some peer does not have.
+        var missing: [TopicGeneration] = []
     }
 
     /// A round fails after this time. It is longer than the wait for a dead peer (8 s).
@@ -23,6 +31,8 @@ struct Barrier {
     private static let resendInterval = Duration.milliseconds(500)
     /// The time between two checks of the positions. It doubles after each check.
     private static let checkInterval = Duration.milliseconds(1)...Duration.milliseconds(64)
+    /// The pause after a round with missing tables, whose connections will ask again at once.
+    private static let pauseAfterMissing = Duration.milliseconds(10)
 
     private let goal: Goal
     private var round: Round?
@@ -34,9 +44,12 @@ struct Barrier {
     private var lastSuccess: Arrival?
     /// When the last failed round ended, as an ``Arrival/number``.
     private var lastFailure: UInt64 = 0
+    private var earliestStart = MonotonicTime.zero
+    /// The ``Ledger/skipCount`` of each node, as last seen before the current probes were sent. Zeros are left out.
+    private var skipCounts: [NodeID: UInt64] = [:]
 
     private struct Round {
-        let id: RequestID
+        var id: RequestID
         let start: Arrival
         let startTime: MonotonicTime
         /// The runs whose records the round waits for.
@@ -45,8 +58,8 @@ struct Barrier {
         var tables: [TopicGeneration] = []
         /// For each node, its run and the records that this run had when it first answered.
         var targets: [NodeID: (run: Origin, positions: VersionVector)] = [:]
-        /// For each peer, the records that it had when it last answered.
-        var reported: [NodeID: VersionVector] = [:]
+        /// The latest answer of each peer.
+        var reported: [NodeID: PositionReport] = [:]
         /// When each unanswered probe was sent.
         var probed: [NodeID: MonotonicTime] = [:]
         var interval = checkInterval.lowerBound
@@ -82,7 +95,7 @@ struct Barrier {
             return
         }
         if queued.insert(connection).inserted { queue.append((connection, table)) }
-        if round == nil { turn.schedule(.barrier(goal), at: .zero) }
+        if round == nil { turn.schedule(.barrier(goal), at: earliestStart) }
     }
 
     /// Stops tracking a closed connection.
@@ -103,7 +116,7 @@ struct Barrier {
         guard round?.id == report.id else { return false }
         let node = report.origin.node
         if round?.targets[node]?.run != report.origin { round?.targets[node] = (report.origin, report.positions) }
-        round?.reported[node] = report.positions
+        round?.reported[node] = report
         round?.probed[node] = nil
         return true
     }
@@ -113,15 +126,15 @@ struct Barrier {
     /// - Parameters:
     ///   - awaited: the peers that take part.
     ///   - runs: the runs of other nodes whose records a new round waits for.
-    /// - Returns: the tables that these peers have confirmed.
+    /// - Returns: nil if no round has ended.
     mutating func advance(
         awaiting awaited: Set<NodeID>, covering runs: [Origin], _ context: ShardContext, _ turn: inout Turn
     )
-        -> [TopicGeneration]
+        -> Announcements?
     {
         if round == nil { startRound(covering: runs, context, &turn) }
-        if let confirmed = endRoundIfDone(awaiting: awaited, context.ledger, &turn) { return confirmed }
-        guard var current = round.take() else { return [] }
+        if let result = endRoundIfDone(awaiting: awaited, context.ledger, &turn) { return result }
+        guard var current = round.take() else { return nil }
         let now = turn.now.monotonic
         let probe = PositionProbe(id: current.id, origins: current.origins, tables: current.tables)
         for node in pendingPeers(of: current, among: awaited) where context.peers.reaches(node) {
@@ -132,27 +145,54 @@ struct Barrier {
         turn.schedule(.barrier(goal), at: now + current.interval)
         current.interval = min(current.interval * 2, Self.checkInterval.upperBound)
         round = current
-        return []
+        return nil
     }
 
     /// Ends the current round if it has reached its goal or its timeout.
     ///
-    /// - Returns: the tables that the peers have confirmed; nil if no round has ended.
+    /// - Returns: nil if no round has ended.
     mutating func endRoundIfDone(awaiting awaited: Set<NodeID>, _ ledger: any Ledger, _ turn: inout Turn)
-        -> [TopicGeneration]?
+        -> Announcements?
     {
         guard let current = round else { return nil }
         var hasSucceeded = pendingPeers(of: current, among: awaited).isEmpty
         if hasSucceeded, goal != .peersExpectPrivateRows {
             let target = target(of: current, among: awaited)
-            hasSucceeded = ledger.positions(of: target.origins).covers(target)
+            hasSucceeded =
+                ledger.positions(of: target.origins).covers(target) && !repeatIfSkipped(among: awaited, ledger, &turn)
         }
         guard hasSucceeded || turn.now.monotonic - current.startTime >= Self.timeout else { return nil }
         if hasSucceeded { lastSuccess = current.start } else { lastFailure = turn.nextNumber() }
         round = nil
         for connection in current.connections.sorted() { turn.emit(.retryRequests(connection)) }
-        turn.schedule(.barrier(goal), at: queue.isEmpty ? .distantFuture : .zero)
-        return hasSucceeded ? current.tables : []
+        var result = Announcements()
+        for table in current.tables where hasSucceeded {
+            let isConfirmed = awaited.allSatisfy { current.reported[$0]?.tables.contains(table) == true }
+            if isConfirmed { result.confirmed.append(table) } else { result.missing.append(table) }
+        }
+        if !result.missing.isEmpty { earliestStart = turn.now.monotonic + Self.pauseAfterMissing }
+        turn.schedule(.barrier(goal), at: queue.isEmpty ? .distantFuture : earliestStart)
+        return result
+    }
+
+    /// Asks all peers again if a node that must be current has skipped records. Returns whether it did.
+    ///
+    /// A node that is far behind skips a row's version that has been overwritten. It then lacks the row until the newer
+    /// version arrives, which may have been written after the peers answered.
+    private mutating func repeatIfSkipped(among awaited: Set<NodeID>, _ ledger: any Ledger, _ turn: inout Turn) -> Bool
+    {
+        guard var current = round else { return false }
+        var counts: [NodeID: UInt64] = [ledger.origin.node: ledger.skipCount]
+        if goal == .allNodesAreCurrent {
+            for node in awaited { counts[node] = current.reported[node]?.skipCount }
+        }
+        counts = counts.filter { $0.value > 0 }
+        guard exchange(&skipCounts, with: counts) != counts else { return false }
+        current.id = RequestID(origin: current.id.origin, loop: current.id.loop, number: turn.nextNumber())
+        current.targets = [ledger.origin.node: (ledger.origin, ledger.positions(of: current.origins))]
+        (current.reported, current.probed) = ([:], [:])
+        round = current
+        return true
     }
 
     private mutating func startRound(covering runs: [Origin], _ context: ShardContext, _ turn: inout Turn) {
@@ -174,7 +214,7 @@ struct Barrier {
     private func pendingPeers(of round: Round, among awaited: Set<NodeID>) -> [NodeID] {
         var needed = VersionVector()
         if goal == .allNodesAreCurrent { needed = target(of: round, among: awaited).restricted(to: round.origins) }
-        return awaited.filter { round.reported[$0]?.covers(needed) != true }.sorted()
+        return awaited.filter { round.reported[$0]?.positions.covers(needed) != true }.sorted()
     }
 
     /// The records that the round waits for. The answer of a peer that has died is left out, because some of its

@@ -7,12 +7,13 @@ import Model
 /// |---|---|---|
 /// | a write without `readers` | it inherits outdated readers, or none | this node is current |
 /// | the first write with `readers` | peers do not know that the rule above applies | the peers expect private rows |
+/// | a deletion in a private table | it loses against an earlier write of its row | this node is current |
 /// | a mask that adds readers | they read data that a lagging node has not removed yet | all nodes are current |
 ///
 /// The first rule applies only to tables that have or expect private rows. Tables that require readers need neither of
 /// the first two. No request waits for a peer that has been given up, so both sides of a partition go on.
 final class Barriers {
-    /// When `announced` reaches this size, it is emptied. The tables are then announced again.
+    /// When `announced` or `missingSince` reaches this size, it is emptied. The tables are then announced again.
     private static let announcedLimit = 16_384
     /// If a round lasts this long, its senders count as delayed (``DelayedPublishers``).
     private static let noticeableDelay = Duration.milliseconds(500)
@@ -34,6 +35,8 @@ final class Barriers {
     private var endedRuns: [(run: Origin, end: MonotonicTime)] = []
     /// The tables in which all of `awaited` expect private rows.
     private var announced: Set<TopicGeneration> = []
+    /// The tables that a peer did not have at their last announcement, and when this was first the case.
+    private var missingSince: [TopicGeneration: MonotonicTime] = [:]
 
     /// What happens to a request.
     enum Verdict {
@@ -92,8 +95,12 @@ final class Barriers {
         guard !awaited.isEmpty, let need = need(of: command, sessionIndex, at: turn.now) else { return .run }
         // A private write must not be refused: a later write without readers would then create a public row.
         func fail(_ refusal: Refusal) -> Verdict { need.table == nil ? .refuse(refusal) : .runInDoubt(refusal) }
+        let missingTime: Duration = need.table.flatMap { missingSince[$0] }.map { turn.now.monotonic - $0 } ?? .zero
         if let arrival {
-            if need.table == nil, self[need.goal].hasSucceeded(since: arrival, covering: need.lastWrite) { return .run }
+            if self[need.goal].hasSucceeded(since: arrival, covering: need.lastWrite) {
+                if need.table == nil { return .run }
+                if missingTime >= Barrier.timeout { return fail(Self.refusal(for: need.goal)) }
+            }
             if self[need.goal].hasFailed(since: arrival) { return fail(Self.refusal(for: need.goal)) }
         }
         guard mayWait else { return fail(Self.refusal(for: need.goal)) }
@@ -101,7 +108,7 @@ final class Barriers {
         if let reason = context.ledger.unavailableReason { return fail(.unavailable(reason)) }
         let (connection, sender) = (context.sessions[sessionIndex].connection, context.sessions[sessionIndex].sender)
         self[need.goal].enqueue(connection, arrival: arrival, covering: need.lastWrite, announcing: need.table, &turn)
-        if self[need.goal].duration(at: turn.now.monotonic) >= Self.noticeableDelay {
+        if max(missingTime, self[need.goal].duration(at: turn.now.monotonic)) >= Self.noticeableDelay {
             context.delayedPublishers.publishWaited(on: sender, at: turn.now.monotonic)
         }
         return .wait
@@ -111,7 +118,7 @@ final class Barriers {
         switch command {
         case .publish(let publish):
             guard let topic = context.topics.index(of: publish.topic), mayDelayWrites(to: topic),
-                let need = need(ofWriteWith: publish.readers, to: topic)
+                let need = need(of: publish, to: topic)
             else { return nil }
             return applies(to: .write, topic, sessionIndex, at: now) ? need : nil
         case .changeTopic(let name, _, let permission?):
@@ -124,11 +131,14 @@ final class Barriers {
         }
     }
 
-    private func need(ofWriteWith readers: RowDraft.Readers, to topic: TopicIndex) -> Need? {
+    private func need(of write: Command.Publish, to topic: TopicIndex) -> Need? {
+        if write.payload == Message.null, context.topics[topic].definition.settings.permission.isPrivate {
+            return Need(goal: .thisNodeIsCurrent)
+        }
         let name = context.topics[topic].name
         let table = TopicGeneration(name: name, generation: context.topics[topic].definition.generation)
         let need: Need
-        switch readers {
+        switch write.readers {
         case .changed(nil): return nil
         case .changed:
             guard !announced.contains(table) else { return nil }
@@ -160,8 +170,7 @@ final class Barriers {
                     + "repeat the write until it succeeds, and send \"readers\" until then")
         case .thisNodeIsCurrent:
             .unavailable(
-                "the row was not written, because this node may not know its current readers: "
-                    + "send \"readers\", or try again")
+                "the row was not changed, because this node may not have its latest version and readers: try again")
         case .allNodesAreCurrent:
             .unavailable(
                 "the topic was not changed, because a slow node could show removed data to the new readers: "
@@ -175,19 +184,23 @@ final class Barriers {
     func advance(_ goal: Barrier.Goal, _ turn: inout Turn) {
         endedRuns.removeAll { turn.now.monotonic - $0.end > Self.endedRunMemory }
         let runs: [Origin] = liveRuns.sorted() + endedRuns.map(\.run)
-        noteAnnounced(self[goal].advance(awaiting: awaited, covering: runs, context, &turn))
+        note(self[goal].advance(awaiting: awaited, covering: runs, context, &turn), at: turn.now.monotonic)
     }
 
     /// Handles a peer's answer to a probe.
     func record(_ report: PositionReport, _ turn: inout Turn) {
         for goal in Barrier.Goal.allCases where self[goal].record(report) {
-            noteAnnounced(self[goal].endRoundIfDone(awaiting: awaited, context.ledger, &turn) ?? [])
+            note(self[goal].endRoundIfDone(awaiting: awaited, context.ledger, &turn), at: turn.now.monotonic)
         }
     }
 
-    private func noteAnnounced(_ tables: [TopicGeneration]) {
-        if announced.count + tables.count > Self.announcedLimit { announced = [] }
-        announced.formUnion(tables)
+    private func note(_ result: Barrier.Announcements?, at now: MonotonicTime) {
+        guard let result else { return }
+        if announced.count >= Self.announcedLimit { announced = [] }
+        if missingSince.count >= Self.announcedLimit { missingSince = [:] }
+        announced.formUnion(result.confirmed)
+        for table in result.confirmed { missingSince[table] = nil }
+        for table in result.missing where missingSince[table] == nil { missingSince[table] = now }
     }
 
     /// Call this after the context's peers have changed.

@@ -14,6 +14,8 @@ package struct Sequencer: Sendable {
     /// The position of the last record that this node holds in each journal, even if that record is not synced yet. A
     /// journal is the sequence of records that one process wrote for one group of topics.
     package private(set) var vector: VersionVector
+    /// How often `vector` has advanced past records that this node did not get. See ``skip(_:)``.
+    package private(set) var skipCount: UInt64 = 0
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
     /// The other origins whose topic changes this node holds.
@@ -74,7 +76,7 @@ package struct Sequencer: Sendable {
     /// The number of known table rows, including deleted ones. A large row counts as several: see ``RowSize``.
     package var rowCount: Int { rows.count }
 
-    /// Notes that tables get private rows. The note may arrive before a table, and lasts until the table is deleted.
+    /// Notes that tables get private rows. The note lasts until the table is deleted.
     package mutating func expectPrivateRows(in tables: [TopicGeneration]) {
         rows.expectingPrivateRows.formUnion(tables.filter { $0.generation > registry.ended($0.name) })
     }
@@ -702,6 +704,7 @@ package struct Sequencer: Sendable {
     package mutating func skip(_ run: Model.AbsentRange) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
+        if run.to > held { skipCount += 1 }
         vector.advance(run.origin, run.slot, to: run.to)
         return true
     }

@@ -418,6 +418,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func positions(of origins: [Origin]) -> VersionVector { shared.read { $0.vector.restricted(to: origins) } }
 
+    package var skipCount: UInt64 { shared.read { $0.skipCount } }
+
     package func expectPrivateRows(in tables: [TopicGeneration]) { shared.expectPrivateRows(in: tables) }
 
     package func expectsPrivateRows(in table: TopicGeneration) -> Bool {

@@ -18,6 +18,8 @@ final class LoopLedger: Ledger {
 
     func positions(of origins: [Origin]) -> VersionVector { ledger.sequencer.vector.restricted(to: origins) }
 
+    var skipCount: UInt64 { ledger.sequencer.skipCount }
+
     func expectPrivateRows(in tables: [TopicGeneration]) { ledger.sequencer.expectPrivateRows(in: tables) }
 
     func expectsPrivateRows(in table: TopicGeneration) -> Bool { ledger.sequencer.expectsPrivateRows(in: table) }
