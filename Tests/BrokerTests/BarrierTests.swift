@@ -311,6 +311,17 @@ struct BarrierTests {
         #expect(update.isDone == isDead && refusals == [])
     }
 
+    @Test("asks a peer that is declared dead, but is still heard")
+    func stillHeard() throws {
+        missPrivateRow()
+        catchUp()
+        let peers = LivingPeers(runs: [nodes[2].ledger.home], stillHeard: [nodes[1].ledger.home.node])
+        own.run { $0.peersChanged(peers, at: own.now, into: &$1) }
+        let update = submit(write())
+        try exchange(retrying: update)
+        #expect(update.isDone && refusals == [])
+    }
+
     @Test("does not wait for peers that are too old to answer")
     func olderPeers() {
         missPrivateRow()

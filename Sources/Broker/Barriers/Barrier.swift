@@ -104,8 +104,8 @@ struct Barrier {
         round?.connections.remove(connection)
     }
 
-    /// Ignores the answers so far. Call it when a peer has appeared, because it may be a new run of a node that has
-    /// already answered.
+    /// Asks all peers again. Call it when a peer has appeared, because it may be a new run of a node that has already
+    /// answered.
     mutating func discardAnswers() {
         round?.reported = [:]
         round?.probed = [:]
@@ -137,7 +137,7 @@ struct Barrier {
         guard var current = round.take() else { return nil }
         let now = turn.now.monotonic
         let probe = PositionProbe(id: current.id, origins: current.origins, tables: current.tables)
-        for node in pendingPeers(of: current, among: awaited) where context.peers.reaches(node) {
+        for node in pendingPeers(of: current, among: awaited) {
             if let sent = current.probed[node], now - sent < Self.resendInterval { continue }
             current.probed[node] = now
             turn.emit(.peerMessage(.positionProbe(probe), to: node, loop: 0))

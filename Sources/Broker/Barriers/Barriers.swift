@@ -208,7 +208,7 @@ final class Barriers {
         let (peers, runs) = (context.peers.possiblyServing, context.peers.runs)
         if !peers.isSubset(of: awaited) || !runs.isSubset(of: liveRuns) {
             announced = []
-            announcing.discardAnswers()
+            for goal in Barrier.Goal.allCases { self[goal].discardAnswers() }
         }
         endedRuns.removeAll { runs.contains($0.run) }
         endedRuns += liveRuns.subtracting(runs).sorted().map { ($0, now) }

@@ -95,7 +95,7 @@ package enum PeerMessage: Sendable {
     }
 
     /// Whether this message is sent at once and may get lost. A ``Barrier`` repeats its probes, and needs answers even
-    /// from a peer that accepts no more records. Each loop has only one unanswered probe for each barrier and peer.
+    /// from a peer that accepts no more records. A barrier repeats an unanswered probe only twice a second.
     package var skipsQueue: Bool {
         switch self {
         case .positionProbe, .positionReport: true
