@@ -40,8 +40,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// interface is faster, because the results are not wrapped in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
     private var input = Input()
-    /// When the postponed requests arrived. See ``FrontLoop/submit(_:arrival:postponing:)``.
-    private var arrival: Arrival?
+    /// When the postponed requests arrived. See ``FrontLoop/submit(_:arrival:postponing:)``. The box keeps
+    /// idle connections small.
+    private var arrival: Boxed<Arrival>?
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
@@ -307,13 +308,13 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private func runNextPostponed(mayPostpone: Bool) {
         let next = input.removeNextRequests { $0.request != nil }
         guard case .step(let step) = next.first else {
-            return execute(next.compactMap(\.request), arrival: arrival, mayPostpone: mayPostpone)
+            return execute(next.compactMap(\.request), arrival: arrival?.value, mayPostpone: mayPostpone)
         }
         switch step {
         case .send, .sendBinary, .open, .requestOn:
             var requests: [(connection: ConnectionID, request: Request)] = []
             perform(step, .text, &requests)
-            if !requests.isEmpty { execute(requests, arrival: arrival, mayPostpone: mayPostpone) }
+            if !requests.isEmpty { execute(requests, arrival: arrival?.value, mayPostpone: mayPostpone) }
         case .end(let branch): if let session = branches?.remove(branch) { loop.closed(session) }
         case .close(let code, let reason):
             // The client sent an invalid message. Discard the requests that came after it.
@@ -336,7 +337,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         let replyBytes = loop.queuedReplies.bytes
         if mayPostpone {
             loop.submit(requests, arrival: arrival) { remaining, arrival in
-                self.arrival = arrival
+                self.arrival = Boxed(arrival)
                 input.requeue(remaining.map(Postponed.request))
                 if case .publish? = remaining.first?.request.command { publishWasPostponed() }
                 // If none of the requests could run, pause before trying again. Skip the pause if this loop still has
