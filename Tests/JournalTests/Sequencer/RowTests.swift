@@ -175,7 +175,7 @@ struct RowTests {
     /// Two sequencers that know the table, and the records that each has written.
     private struct Pair {
         var nodes: [Sequencer]
-        let wall: WallTime
+        var wall: WallTime
         var written: [[Sequenced]] = [[], []]
 
         /// Returns the refusal; nil if the row was written.
@@ -318,6 +318,8 @@ struct RowTests {
         var pair = try makePair()
         _ = pair.publish(write(by: "ann", for: ["ann", "bob"]), on: 0)
         pair.replicate()
+        // Within the same millisecond, a node cannot tell this write from an earlier one, and asks for readers.
+        pair.wall = WallTime(milliseconds: wall.milliseconds + 1)
         let shared = pair.publish(write(by: user, for: ["ann", "bob", "eve"]), on: 1)
         pair.replicate()
         let updated = pair.publish(write(by: "ann"), on: node)
