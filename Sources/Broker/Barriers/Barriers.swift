@@ -13,14 +13,8 @@ import Model
 /// The first rule applies only to tables that have or expect private rows. Tables that require readers need neither of
 /// the first two. No request waits for a peer that has been given up, so both sides of a partition go on.
 final class Barriers {
-    /// When `announced` or `missingSince` reaches this size, it is emptied. The tables are then announced again.
-    private static let announcedLimit = 16_384
     /// If a round lasts this long, its senders count as delayed (``DelayedPublishers``).
     private static let noticeableDelay = Duration.milliseconds(500)
-    /// How long the rounds wait for the records of a run that has ended.
-    private static let endedRunMemory = Duration.seconds(600)
-    /// The maximum length of `endedRuns`. The oldest run is dropped first.
-    private static let endedRunLimit = 64
 
     private let context: ShardContext
     private let authorizer: Authorizer
@@ -29,14 +23,8 @@ final class Barriers {
     private var allNodes = Barrier(.allNodesAreCurrent)
     /// The peers that may be serving clients.
     private var awaited: Set<NodeID> = []
-    private var liveRuns: Set<Origin> = []
-    /// The runs of peers that have ended within ``endedRunMemory``, oldest first. The other nodes may still be passing
-    /// on their last records.
-    private var endedRuns: [(run: Origin, end: MonotonicTime)] = []
-    /// The tables in which all of `awaited` expect private rows.
-    private var announced: Set<TopicGeneration> = []
-    /// The tables that a peer did not have at their last announcement, and when this was first the case.
-    private var missingSince: [TopicGeneration: MonotonicTime] = [:]
+    private var runs = RecentRuns()
+    private var tables = AnnouncedTables()
 
     /// What happens to a request.
     enum Verdict {
@@ -95,7 +83,7 @@ final class Barriers {
         guard !awaited.isEmpty, let need = need(of: command, sessionIndex, at: turn.now) else { return .run }
         // A private write must not be refused: a later write without readers would then create a public row.
         func fail(_ refusal: Refusal) -> Verdict { need.table == nil ? .refuse(refusal) : .runInDoubt(refusal) }
-        let missingTime: Duration = need.table.flatMap { missingSince[$0] }.map { turn.now.monotonic - $0 } ?? .zero
+        let missingTime: Duration = need.table.map { tables.missingTime(of: $0, at: turn.now.monotonic) } ?? .zero
         if let arrival {
             if self[need.goal].hasSucceeded(since: arrival, covering: need.lastWrite) {
                 if need.table == nil { return .run }
@@ -141,7 +129,7 @@ final class Barriers {
         switch write.readers {
         case .changed(nil): return nil
         case .changed:
-            guard !announced.contains(table) else { return nil }
+            guard !tables.isConfirmed(table) else { return nil }
             need = Need(goal: .peersExpectPrivateRows, table: table)
         case .kept:
             guard context.topics[topic].isRestricted || context.ledger.expectsPrivateRows(in: table) else { return nil }
@@ -182,9 +170,8 @@ final class Barriers {
 
     /// Handles the deadline of a barrier.
     func advance(_ goal: Barrier.Goal, _ turn: inout Turn) {
-        endedRuns.removeAll { turn.now.monotonic - $0.end > Self.endedRunMemory }
-        let runs: [Origin] = liveRuns.sorted() + endedRuns.map(\.run)
-        note(self[goal].advance(awaiting: awaited, covering: runs, context, &turn), at: turn.now.monotonic)
+        let now = turn.now.monotonic
+        note(self[goal].advance(awaiting: awaited, covering: runs.all(at: now), context, &turn), at: now)
     }
 
     /// Handles a peer's answer to a probe.
@@ -196,24 +183,17 @@ final class Barriers {
 
     private func note(_ result: Barrier.Announcements?, at now: MonotonicTime) {
         guard let result else { return }
-        if announced.count >= Self.announcedLimit { announced = [] }
-        if missingSince.count >= Self.announcedLimit { missingSince = [:] }
-        announced.formUnion(result.confirmed)
-        for table in result.confirmed { missingSince[table] = nil }
-        for table in result.missing where missingSince[table] == nil { missingSince[table] = now }
+        for table in result.confirmed { tables.confirm(table) }
+        for table in result.missing { tables.markMissing(table, at: now) }
     }
 
     /// Call this after the context's peers have changed.
     func peersChanged(at now: MonotonicTime) {
-        let (peers, runs) = (context.peers.possiblyServing, context.peers.runs)
-        if !peers.isSubset(of: awaited) || !runs.isSubset(of: liveRuns) {
-            announced = []
-            for goal in Barrier.Goal.allCases { self[goal].discardAnswers() }
-        }
-        endedRuns.removeAll { runs.contains($0.run) }
-        endedRuns += liveRuns.subtracting(runs).sorted().map { ($0, now) }
-        endedRuns = endedRuns.suffix(Self.endedRunLimit)
-        (awaited, liveRuns) = (peers, runs)
+        let hasNewRun = runs.update(live: context.peers.runs, at: now)
+        let previous = exchange(&awaited, with: context.peers.possiblyServing)
+        guard hasNewRun || !awaited.isSubset(of: previous) else { return }
+        tables.discardConfirmations()
+        for goal in Barrier.Goal.allCases { self[goal].discardAnswers() }
     }
 
     func closed(_ connection: ConnectionID) {
