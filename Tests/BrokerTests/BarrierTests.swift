@@ -169,11 +169,13 @@ struct BarrierTests {
         #expect(first.isDone && refusals == [])
     }
 
-    @Test("deletes a row of a private table only after this node has the records of its peers")
-    func deletion() throws {
+    @Test(
+        "deletes a row of a private table only after this node has the records of its peers",
+        arguments: ["null", #"{"id": "pin", "attributes": null}"#])
+    func deletion(message: String) throws {
         nodes[1].create("missed")
-        #expect(submit(write(to: "vault"), write("null")).isDone)
-        let deletion = submit(write("null", to: "vault"))
+        #expect(submit(write(#"{"attributes": null}"#, to: "vault"), write(message)).isDone)
+        let deletion = submit(write(message, to: "vault"))
         try exchange(retrying: deletion)
         #expect(!deletion.isDone)
         catchUp()

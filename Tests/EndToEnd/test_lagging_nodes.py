@@ -93,7 +93,8 @@ def test_an_update_is_refused_if_the_users_own_restriction_has_lost_a_conflict(h
             client.publish("rows", "secret", key="pin")
 
 
-def test_a_deletion_on_a_lagging_node_does_not_lose_against_earlier_writes(held_up, connect):
+@pytest.mark.parametrize("deletion", [None, {"id": "pin", "attributes": None}], ids=["null", "in an envelope"])
+def test_a_deletion_on_a_lagging_node_does_not_lose_against_earlier_writes(held_up, connect, deletion):
     cluster, relay = held_up
     ann, late = connect(cluster[1], ANN), connect(cluster[0], ANN)
     ann.create("rows", kind="table", permission=OWNER_ONLY)
@@ -102,7 +103,7 @@ def test_a_deletion_on_a_lagging_node_does_not_lose_against_earlier_writes(held_
     relay.hold()
     for _ in range(2):
         ann.publish("rows", "secret", key="pin")
-    send(late, "publish", key="pin", message=None)
+    send(late, "publish", key="pin", message=deletion)
     relay.resume()
     assert late.other()["ok"]
     late.ask("set-topic-permission", topicName="rows", permission=EVERYBODY)

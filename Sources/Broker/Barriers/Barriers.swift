@@ -120,7 +120,7 @@ final class Barriers {
     }
 
     private func need(of write: Command.Publish, to topic: TopicIndex) -> Need? {
-        if write.payload == Message.null, context.topics[topic].definition.settings.permission.isPrivate {
+        if context.topics[topic].definition.settings.permission.isPrivate, RowMessage.isDeletion(write) {
             return Need(goal: .thisNodeIsCurrent)
         }
         let name = context.topics[topic].name

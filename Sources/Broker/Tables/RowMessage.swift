@@ -57,6 +57,11 @@ struct RowMessage {
         payload = isWrapped ? view["attributes"].map { Array($0.bytes) } ?? publish.payload : publish.payload
     }
 
+    /// Whether a write to a table deletes its row.
+    static func isDeletion(_ publish: Command.Publish) -> Bool {
+        publish.payload == Message.null || (try? RowMessage(publish))?.payload == Message.null
+    }
+
     private static func identifier(_ view: JSONView) -> String? { view.string ?? view.integer.map(String.init) }
 
     /// Compares bytes, because `==` is slow for a key that is full of combining marks.
