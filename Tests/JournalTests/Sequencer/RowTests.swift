@@ -284,6 +284,39 @@ struct RowTests {
         }
     }
 
+    @Test("keeps a removal if a reader updates the intruder's row, whichever versions are skipped", arguments: [1, 4])
+    func takeoverBehindUpdate(receivedCount: Int) throws {
+        let eve = Principal(user: "eve", roles: [])
+        let lists: [RowReaders?] = [
+            nil, RowReaders(users: ["ann", "bob", "eve"], groups: []),
+            RowReaders(users: ["ann", "bob", "accomplice"], groups: []),
+            RowReaders(users: ["ann", "bob"], groups: ["accomplices"]),
+        ]
+        for list in lists {
+            var pair = try makePair()
+            _ = pair.publish(write(by: "ann", for: ["ann", "bob", "eve"]), on: 0)
+            pair.replicate()
+            _ = pair.publish(write(by: "ann", for: ["ann", "bob"]), on: 0)
+            pair.wall = WallTime(milliseconds: wall.milliseconds + 10)
+            let drafts = [
+                write(by: "eve", for: ["ann", "bob", "eve", "x"]), write(by: "eve", for: ["ann", "bob", "eve"]),
+                draft("a", "1", readers: .changed(list), writer: eve, user: "eve"), write(by: "bob"),
+            ]
+            let refusals: [SequencerRefusal] = drafts.compactMap { pair.publish($0, on: 1) }
+            #expect(refusals == [])
+            let (skipped, received) = (pair.written[1].dropLast(receivedCount), pair.written[1].suffix(receivedCount))
+            var batch: [Sequenced] = []
+            for record in skipped.map(\.record) {
+                let range = AbsentRange(origin: peer, slot: record.slot, from: record.position, to: record.position)
+                _ = pair.nodes[0].skip(range)
+            }
+            for item in received { _ = pair.nodes[0].admit(item.record, at: pair.wall, into: &batch) }
+            #expect(batch.last?.record.message?.publisher == "bob")
+            let refusal = pair.publish(write(by: "ann"), on: 0)
+            #expect(refusal == .rowNeedsReaders)
+        }
+    }
+
     /// A run of the user's schedule, which writes the row `a`.
     private func scheduledWrite(by user: String, for users: [String]? = nil) -> Draft {
         var row = write(by: user, for: users).row
