@@ -87,15 +87,62 @@ struct RowReadersTests {
                 rank: rank, isDeleted: false, readers: RowReaders(users: [readers], groups: []),
                 former: former.map { .some(RowReaders(users: [$0], groups: [])) } ?? .nobody)
         }
-        func addresses(of head: RowHead) -> [UnsafePointer<String>?] {
-            var lists = [head.readers]
+        func lists(of head: RowHead) -> [RowReaders] {
+            var lists: [RowReaders] = head.readers.map { [$0] } ?? []
             if case .some(let former) = head.former { lists.append(former) }
-            return lists.map { $0?.users.withUnsafeBufferPointer(\.baseAddress) }
+            return lists
+        }
+        func usesMemory(of known: RowHead, _ head: RowHead) -> Bool {
+            lists(of: head).allSatisfy { list in lists(of: known).contains { $0.sharesMemory(with: list) } }
         }
         let (first, known) = (head("a", former: nil), head("a", former: "b"))
-        #expect(addresses(of: head("a", former: "b").sharingLists(with: known)) == addresses(of: known))
-        #expect(Set(addresses(of: head("a", former: "a").sharingLists(with: first))) == Set(addresses(of: first)))
+        #expect(!usesMemory(of: known, head("a", former: "b")))
+        #expect(usesMemory(of: known, head("a", former: "b").sharingLists(with: known)))
+        #expect(usesMemory(of: first, head("a", former: "a").sharingLists(with: first)))
         #expect(head("c", former: "a").sharingLists(with: known) == head("c", former: "a"))
+    }
+
+    /// Names that are empty, contain a zero byte, or are prefixes of each other.
+    private let awkwardNames = ["", "a", "a\0", "abcdefghi", "\u{301}"]
+
+    /// The lower five bits of `mask` choose the users from `awkwardNames`, and the upper five choose the groups.
+    private func readers(_ mask: Int) -> RowReaders {
+        func names(_ bits: Int) -> [String] { (0..<5).filter { bits >> $0 & 1 == 1 }.map { awkwardNames[$0] } }
+        return RowReaders(users: names(mask), groups: names(mask >> 5))
+    }
+
+    @Test("behave like sets, and keep users and groups apart")
+    func setOperations() {
+        let all: [RowReaders] = (0..<1_024).map(readers)
+        for left in stride(from: 0, to: 1_024, by: 11) {
+            for right in all.indices {
+                let (own, other) = (all[left], all[right])
+                guard own.union(other) == all[left | right], own.subtracting(other) == all[left & ~right],
+                    own.covers(other) == (right & ~left == 0), (own == other) == (left == right)
+                else {
+                    Issue.record("the masks \(left) and \(right) give a wrong result")
+                    return
+                }
+            }
+        }
+    }
+
+    @Test("are decoded as they were encoded")
+    func roundTrip() throws {
+        for mask in 0..<1_024 {
+            let version = RowVersion(revision: 1, readers: readers(mask), former: .some(readers(mask / 3)))
+            var writer = ByteWriter()
+            version.encode(into: &writer)
+            var reader = ByteReader(writer.bytes)
+            #expect(try RowVersion.decode(from: &reader) == version)
+        }
+    }
+
+    @Test("are not decoded if a character is split between two names")
+    func splitCharacter() {
+        // The revision, the flag for readers, two users with the two bytes of "é", and no groups.
+        var reader = ByteReader([1, 1, 2, 1, 0xC3, 1, 0xA9, 0] as [UInt8])
+        #expect(throws: FormatError.invalid("UTF-8 text")) { try RowVersion.decode(from: &reader) }
     }
 
     @Test("include exactly the listed users", arguments: 0..<10)

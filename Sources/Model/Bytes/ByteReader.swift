@@ -128,6 +128,12 @@ package struct ByteReader {
         try read(try count(upTo: remaining)) { Array($0) }
     }
 
+    /// Passes bytes with a length prefix to `body`, without copying them.
+    @inline(__always)
+    mutating func withLengthPrefixed(_ body: (UnsafeRawBufferPointer) -> Void) throws(FormatError) {
+        try read(try count(upTo: remaining)) { body(UnsafeRawBufferPointer($0)) }
+    }
+
     package mutating func raw(_ count: Int) throws(FormatError) -> ArraySlice<UInt8> {
         guard count >= 0, count <= remaining else { throw .truncated }
         defer { position += count }

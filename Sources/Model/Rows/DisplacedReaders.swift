@@ -77,13 +77,13 @@ extension RowHead {
         // A scheduled write does not say whose schedule it was, so its publisher proves nothing.
         if !isScheduled, hasSameWriter, !wasDisplaced, rank.revision > loser.rank.revision { return false }
         if mayHaveInheritedReaders(beyond: lost) { return true }
-        if !isScheduled, let message, lost.users.containsSorted(message.publisher) { return false }
+        if !isScheduled, let message, lost.contains(user: message.publisher) { return false }
         // Whoever updates a row is an admin or one of the update's former readers.
         guard case .some(let earlier) = former else { return true }
         // Without its message, this version may be a creation or the owner's deletion. Neither needs a reader.
         guard let message else { return !lost.covers(earlier) || readers != lost }
         if isScheduled { return !lost.covers(earlier) }
-        return earlier.users.containsSorted(message.publisher) || !earlier.groups.allSatisfy(lost.groups.containsSorted)
+        return earlier.contains(user: message.publisher) || earlier.subtracting(lost).hasGroups
     }
 
     /// Whether this version has a reader who is not in `known`, and who could also read an earlier version.
@@ -92,9 +92,7 @@ extension RowHead {
     /// has skipped. So it does not help that the writer can be trusted.
     private func mayHaveInheritedReaders(beyond known: RowReaders) -> Bool {
         guard case .some(let earlier) = former else { return former == .everybody && !known.covers(readers) }
-        guard let readers else { return false }
-        let added = known.missingNames(of: readers)
-        return added.users.contains(where: earlier.users.containsSorted)
-            || added.groups.contains(where: earlier.groups.containsSorted)
+        guard let added = readers?.subtracting(known) else { return false }
+        return added.subtracting(earlier) != added
     }
 }

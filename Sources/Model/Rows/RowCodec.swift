@@ -34,26 +34,3 @@ extension FormerReaders {
         }
     }
 }
-
-extension RowReaders {
-    /// Encodes the users and then the groups.
-    func encode(into writer: inout ByteWriter) {
-        for names in [users, groups] {
-            writer.varint(UInt64(names.count))
-            for name in names { writer.string(name) }
-        }
-    }
-
-    /// Decodes what ``encode(into:)`` wrote.
-    static func decode(from reader: inout ByteReader) throws(FormatError) -> RowReaders {
-        func names() throws(FormatError) -> [String] {
-            var names: [String] = []
-            let count = try reader.count(upTo: limit)
-            names.reserveCapacity(count)
-            for _ in 0..<count { names.append(try reader.string()) }
-            return names
-        }
-        let users = try names()
-        return RowReaders(users: users, groups: try names())
-    }
-}

@@ -61,6 +61,6 @@ extension RowDraft {
     /// Whether the table's owner can certainly read a row that has these `readers`. Access through a group does not
     /// count, because the owner's groups are unknown here: they are listed only in the owner's token.
     private func admitsOwner(_ readers: RowReaders?) -> Bool {
-        !owner.isEmpty && readers?.users.containsSorted(owner.composed) ?? true
+        !owner.isEmpty && readers?.contains(user: owner.composed) ?? true
     }
 }

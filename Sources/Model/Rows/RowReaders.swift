@@ -2,157 +2,97 @@
 ///
 /// The names are in Unicode Normalization Form C, like the names in a token. So they can be compared byte by byte.
 /// Comparing them as strings would normalize them again for each subscriber, which is slow.
-///
-/// A tiny write can inherit a long list, and is checked under the sequencer's lock. So a list caches everything that
-/// such a write needs to know about it.
 package struct RowReaders: Equatable, Sendable {
-    private struct Fields: Sendable {
-        var users: [String]
-        var groups: [String]
-        var byteCount = 0
-        /// The sum of the names' hashes. Each process has a secret seed, so a client cannot make two lists collide.
-        var hash = 0
-        /// The `hash` of the list that was last merged into this one.
-        var mergedHash = 0
-
-        /// Adds names to `byteCount` and `hash`.
-        mutating func account(for names: [String], areGroups: Bool) {
-            for var name in names {
-                var hasher = Hasher()
-                hasher.combine(areGroups)
-                name.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
-                hash &+= hasher.finalize()
-                byteCount += name.utf8.count
-            }
-        }
-    }
-
-    private var fields: Boxed<Fields>
-
-    package var users: [String] { fields.value.users }
-    package var groups: [String] { fields.value.groups }
-
     /// The maximum number of users and groups combined.
     package static let limit = 256
     /// The maximum total length of the names in bytes. Every node keeps the names in memory for every row.
     package static let byteLimit = 4_096
 
+    private let names: PackedNames
+
+    private init(_ names: PackedNames) { self.names = names }
+
     /// Normalizes and sorts the names and removes duplicates, so that equal sets compare equal.
     package init(users: [String], groups: [String]) {
-        let orderedUsers = Self.ordered(users.map(\.composed))
-        let orderedGroups = Self.ordered(groups.map(\.composed))
-        var value = Fields(users: orderedUsers, groups: orderedGroups)
-        value.account(for: orderedUsers, areGroups: false)
-        value.account(for: orderedGroups, areGroups: true)
-        fields = Boxed(value)
+        names = PackedNames(users: users.map(\.composed), groups: groups.map(\.composed))
     }
 
-    package static func == (left: RowReaders, right: RowReaders) -> Bool {
-        if left.fields.sharesStorage(with: right.fields) { return true }
-        return left.users.elementsEqual(right.users) { $0.hasSameBytes(as: $1) }
-            && left.groups.elementsEqual(right.groups) { $0.hasSameBytes(as: $1) }
+    /// Copies of the users' names, sorted by their bytes.
+    package var users: [String] { names.withView { Self.strings($0[..<$0.userCount]) } }
+    /// Copies of the groups' names, sorted by their bytes.
+    package var groups: [String] { names.withView { Self.strings($0[$0.userCount...]) } }
+
+    private static func strings(_ names: Slice<PackedNames.View>) -> [String] {
+        names.map { String(decoding: $0.bytes, as: UTF8.self) }
     }
+
+    /// The number of users and groups.
+    var count: Int { names.count }
+
+    var hasGroups: Bool { names.withView { $0.userCount < $0.count } }
 
     /// The total length of all names in bytes.
-    package var byteCount: Int { fields.value.byteCount }
+    package var byteCount: Int { names.withView { $0.text.count - $0.count } }
 
     /// Whether the list is short enough to store.
-    var isWithinLimits: Bool { users.count + groups.count <= Self.limit && byteCount <= Self.byteLimit }
+    var isWithinLimits: Bool { count <= Self.limit && byteCount <= Self.byteLimit }
 
-    private static func ordered(_ names: [String]) -> [String] {
-        // A decoded list is already in order, unless an older version wrote it.
-        if names.indices.dropFirst().allSatisfy({ names[$0 - 1].bytesPrecede(names[$0]) }) { return names }
-        var ordered: [String] = []
-        for name in names.sorted(by: { $0.bytesPrecede($1) }) where ordered.last?.hasSameBytes(as: name) != true {
-            ordered.append(name)
-        }
-        return ordered
-    }
+    /// Whether `users` contains a name, which must be normalized.
+    func contains(user: String) -> Bool { names.contains(user, isGroup: false) }
 
     /// Whether `users` contains the user, or `groups` contains one of the user's groups. For anonymous users and users
     /// of other applications (``Principal/isForeign``), only `groups` is checked.
     package func include(_ principal: Principal) -> Bool {
-        (!principal.isAnonymous && !principal.isForeign && users.containsSorted(principal.user))
-            || principal.groups.contains { groups.containsSorted($0) }
+        (!principal.isAnonymous && !principal.isForeign && contains(user: principal.user))
+            || (hasGroups && principal.groups.contains { names.contains($0, isGroup: true) })
     }
 
     /// Whether this list contains every user and group of `other`. Returns false if `other` is nil, because nil means
     /// everybody.
-    package func covers(_ other: RowReaders?) -> Bool {
-        guard let other else { return false }
-        // Most writes do not change the readers.
-        if self == other { return true }
-        return other.users.allSatisfy(users.containsSorted) && other.groups.allSatisfy(groups.containsSorted)
-    }
+    package func covers(_ other: RowReaders?) -> Bool { other?.subtracting(self).count == 0 }
 
-    /// The users and groups of `other` that are not in this list. Takes constant time if `other` is equal to this list,
-    /// or was the last to be merged into it.
-    func missingNames(of other: RowReaders) -> (users: [String], groups: [String]) {
-        if isKnownToCover(other) { return ([], []) }
-        return (other.users.names(notIn: users), other.groups.names(notIn: groups))
-    }
+    /// Returns this list without the names of `other`.
+    package func subtracting(_ other: RowReaders) -> RowReaders { RowReaders(names.subtracting(other.names)) }
 
-    private func isKnownToCover(_ other: RowReaders) -> Bool {
-        let hash = other.fields.value.hash
-        return hash == fields.value.hash || hash == fields.value.mergedHash
-    }
+    /// Returns this list with the names of `other` added.
+    package func union(_ other: RowReaders) -> RowReaders { RowReaders(names.union(other.names)) }
+
+    package func sharesMemory(with other: RowReaders) -> Bool { names.sharesMemory(with: other.names) }
 
     /// Returns `other` if it is an equal list, so that both share their memory. Otherwise returns this list.
     func sharingMemory(with other: RowReaders?) -> RowReaders {
-        guard let other, fields.value.hash == other.fields.value.hash else { return self }
-        // Losing `mergedHash` would make every later write to the row compare the names again.
-        let merged = fields.value.mergedHash
-        return (merged == 0 || merged == other.fields.value.mergedHash) && self == other ? other : self
-    }
-
-    /// Returns this list with the names of `other` added.
-    package func union(_ other: RowReaders) -> RowReaders {
-        if isKnownToCover(other) { return self }
-        let added = missingNames(of: other)
-        var value = fields.value
-        for name in added.users { value.users.insertSorted(name) }
-        for name in added.groups { value.groups.insertSorted(name) }
-        value.account(for: added.users, areGroups: false)
-        value.account(for: added.groups, areGroups: true)
-        value.mergedHash = other.fields.value.hash
-        var all = self
-        all.fields = Boxed(value)
-        return all
+        if let other, other == self { other } else { self }
     }
 }
 
-// These methods need lists that are sorted by bytes.
-extension [String] {
-    /// Whether the list has a name with the same bytes as `name`.
-    func containsSorted(_ name: String) -> Bool { has(name, at: sortedPosition(of: name)) }
-
-    fileprivate mutating func insertSorted(_ name: String) {
-        let position = sortedPosition(of: name)
-        insert(name, at: position)
-    }
-
-    fileprivate func names(notIn other: [String]) -> [String] {
-        var missing: [String] = []
-        var position = 0
-        for name in self {
-            // The lists are often nearly equal, so try the next position before searching.
-            if !other.has(name, at: position) { position = other.sortedPosition(of: name) }
-            if other.has(name, at: position) { position += 1 } else { missing.append(name) }
+extension RowReaders {
+    /// Encodes the users and then the groups.
+    func encode(into writer: inout ByteWriter) {
+        names.withView { names in
+            for part in [names[..<names.userCount], names[names.userCount...]] {
+                writer.varint(UInt64(part.count))
+                for name in part { writer.lengthPrefixed(name.bytes) }
+            }
         }
-        return missing
     }
 
-    private func has(_ name: String, at position: Int) -> Bool {
-        position < count && self[position].hasSameBytes(as: name)
-    }
-
-    private func sortedPosition(of name: String) -> Int {
-        var (low, high) = (0, count)
-        while low < high {
-            let middle = (low + high) / 2
-            if self[middle].bytesPrecede(name) { low = middle + 1 } else { high = middle }
+    /// Decodes what ``encode(into:)`` wrote.
+    static func decode(from reader: inout ByteReader) throws(FormatError) -> RowReaders {
+        var builder = PackedNames.Builder()
+        for isGroup in [false, true] {
+            for _ in 0..<(try reader.count(upTo: limit)) {
+                try reader.withLengthPrefixed { builder.append(PackedNames.Name(isGroup: isGroup, bytes: $0)) }
+            }
         }
-        return low
+        let names = builder.finish()
+        // The zero bytes keep the names apart, so one check of the text covers each of them.
+        guard let text = names.withView({ String(validating: $0.text, as: UTF8.self) }) else {
+            throw .invalid("UTF-8 text")
+        }
+        let isSorted = names.withView { names in names.indices.dropFirst().allSatisfy { names[$0 - 1] < names[$0] } }
+        let stored = RowReaders(names)
+        // Older versions stored other spellings, in another order.
+        return isSorted && text.isComposed ? stored : RowReaders(users: stored.users, groups: stored.groups)
     }
 }
 

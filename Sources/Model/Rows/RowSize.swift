@@ -12,7 +12,8 @@ extension [String] {
 }
 
 extension RowReaders {
-    var memorySize: Int { byteCount + (users.count + groups.count) * String.nameOverhead }
+    /// What the list counts toward memory limits, in bytes. The overhead for each name also covers that of the list.
+    var memorySize: Int { byteCount + count * String.nameOverhead }
 }
 
 extension RowVersion {
@@ -43,10 +44,7 @@ package enum RowSize {
         case .nobody: size += current
         case .some(let earlier):
             size += earlier.memorySize
-            if let readers {
-                let missing = earlier.missingNames(of: readers)
-                size += missing.users.memorySize + missing.groups.memorySize
-            }
+            size += readers?.subtracting(earlier).memorySize ?? 0
         }
         return 1 + size / bytesPerRow
     }

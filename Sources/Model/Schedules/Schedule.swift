@@ -82,7 +82,7 @@ package struct Schedule: Equatable, Sendable {
     var memorySize: Int {
         // Short names and filters take far more space in memory than in encoded form.
         var size = encodedSize + creator.groups.memorySize + creator.roles.memorySize
-        if let readers { size += readers.users.memorySize + readers.groups.memorySize }
+        size += readers?.memorySize ?? 0
         guard let narrowing = creator.narrowing else { return size }
         for filters in [narrowing.read, narrowing.write, narrowing.manage] {
             for filter in filters { size += MemoryLayout<TopicFilter>.stride + filter.memorySize }
