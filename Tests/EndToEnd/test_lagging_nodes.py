@@ -1,6 +1,8 @@
 """A node that lags behind must not show private rows. Any user can cause such a lag, just by writing a lot."""
 
+import contextlib
 import shutil
+import socket
 
 import pytest
 
@@ -9,6 +11,7 @@ from live import Refused
 from test_disk_trouble import Disk, library  # noqa: F401
 from test_starting_nodes import ANN, EVE, EVERYBODY, OWNER_ONLY
 from tokens import auth_flags, token
+from wire import Wire
 
 ONLY_ANN = {"users": ["ann"]}
 ROWS = "/api/v1/topics/rows/messages"
@@ -125,6 +128,34 @@ def test_a_table_is_opened_only_after_all_nodes_have_replaced_its_row(held_up, c
     while cluster[0].call("GET", ROWS, token=EVE)[0] == 403:
         assert manager.others.empty() or manager.others.queue[0]["ok"]
     assert "secret" not in seen_by_eve(cluster[0])
+
+
+@pytest.mark.parametrize("has_left", [False, True], ids=["connected", "socket closed"])
+def test_disconnecting_a_user_drops_the_requests_that_wait_for_a_lagging_node(held_up, connect, has_left):
+    cluster, relay = held_up
+    node = cluster[1]
+    eve = connect(node, EVE)
+    eve.create("rows", permission=OWNER_ONLY)
+    eve.close()
+    eventually("Eve has left", lambda: node.get("/api/v1/connections?user=eve")["data"]["connections"] == [])
+    before = node.metric("roost_connections")
+    relay.hold()
+    with contextlib.closing(Wire(node, token=EVE)) as wire:
+        requests = [
+            {"method": "create-topic", "attributes": {"topicName": "first"}},
+            {"method": "set-topic-permission", "attributes": {"topicName": "rows", "permission": EVERYBODY}},
+            {"method": "create-topic", "attributes": {"topicName": "later"}},
+        ]
+        wire.say("batch", messages=requests)
+        eventually("the batch has begun", lambda: node.call("GET", "/api/v1/topics/first")[0] == 200)
+        if has_left:
+            wire.socket.shutdown(socket.SHUT_WR)
+            while wire.socket.recv(4_096):
+                pass
+        assert node.call("DELETE", "/api/v1/connections?user=eve")[1]["data"]["disconnected"] == 1
+    relay.resume()
+    eventually("the session has ended", lambda: node.metric("roost_connections") <= before)
+    assert node.call("GET", "/api/v1/topics/later")[0] == 404
 
 
 def test_private_rows_can_be_written_and_opened_after_a_node_has_died(tmp_path, connect_client):

@@ -170,6 +170,10 @@ class ClientConnection: ChannelInboundHandler, SocketReader {
     /// Drops the postponed input and requests. If the socket has already closed, also ends the session.
     func discardPostponedWork() {}
 
+    /// Drops the postponed requests of a connection that is closing. Unlike ``discardPostponedWork()``, this method
+    /// leaves the closing handshake intact, and lets the session end in its turn.
+    func dropPostponedRequests() {}
+
     /// Frees a WebSocket message whose end has not arrived yet. The connection cannot decode any more input afterwards.
     func discardUnfinishedInput() {}
 

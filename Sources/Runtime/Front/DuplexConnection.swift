@@ -183,6 +183,11 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         if transport == nil, stage != .closed { disconnected() }
     }
 
+    override func dropPostponedRequests() {
+        _ = input.removeAllRequests()
+        scheduleTurn()
+    }
+
     private func rest(for time: TimeAmount) {
         input.pause(for: .rest)
         loop.eventLoop.assumeIsolated().scheduleTask(in: time) { self.endRest() }

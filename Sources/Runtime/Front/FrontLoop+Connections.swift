@@ -72,7 +72,8 @@ extension FrontLoop {
         let end = min(sessions.endIndex, Int(first) + ConnectionSearch.scanLimit)
         if let order = search.order {
             // Sort first, so that only the top `limit` connections need a full description.
-            let found = clients(min(Int(first), end)..<end, search).map { ($0, measure($0, by: order)) }
+            let open = clients(min(Int(first), end)..<end, search).filter { $0.stage == .open }
+            let found = open.map { ($0, measure($0, by: order)) }
             page.connections = found.sorted { $0.1 > $1.1 }.prefix(search.limit).compactMap { describe($0.0, search) }
             if end < sessions.endIndex { page.next = UInt32(end) }
             return page
@@ -93,7 +94,7 @@ extension FrontLoop {
     /// The clients that match the search and whose connection index is in `indexes`.
     private func clients(_ indexes: Range<Int>, _ search: ConnectionSearch) -> [ClientConnection] {
         indexes.compactMap { index in
-            guard let client = sessions.client(at: index), client.stage == .open,
+            guard let client = sessions.client(at: index),
                 search.address == nil || search.address == client.address,
                 search.user == nil || search.user == client.connection.flatMap({ load(of: $0, branches: [])?.user })
             else { return nil }
@@ -115,8 +116,8 @@ extension FrontLoop {
     func disconnect(user: String, from first: UInt32) -> (count: Int, next: UInt32?) {
         let end = min(sessions.endIndex, Int(first) + ConnectionSearch.scanLimit)
         let found = clients(min(Int(first), end)..<end, ConnectionSearch(user: user)).compactMap(\.connection)
-        for connection in found { _ = disconnect(connection) }
-        return (found.count, end < sessions.endIndex ? UInt32(end) : nil)
+        let count = found.count { disconnect($0) != nil }
+        return (count, end < sessions.endIndex ? UInt32(end) : nil)
     }
 
     private func describe(_ client: ClientConnection, _ search: ConnectionSearch) -> ConnectionDescription? {
@@ -131,12 +132,15 @@ extension FrontLoop {
             rate: client.messageRate.perSecond(at: settings.clock().monotonic))
     }
 
-    /// Closes a client's connection with code 1008. Returns the client's user, or nil if the connection no longer
-    /// exists.
+    /// Closes a client's connection with code 1008, and drops its postponed requests. These could otherwise keep
+    /// running for minutes, even after the socket has closed.
+    ///
+    /// - Returns: the client's user; nil if the connection has already ended.
     func disconnect(_ connection: ConnectionID) -> String? {
-        guard let client = client(connection), client.stage == .open else { return nil }
+        guard let client = client(connection), client.stage == .open || client.hasPostponedWork else { return nil }
         let user = summary(of: connection, branches: [])?.user ?? ""
         client.close(code: 1008, "an operator closed the connection")
+        client.dropPostponedRequests()
         return user
     }
 }
