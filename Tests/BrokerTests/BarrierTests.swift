@@ -101,6 +101,13 @@ struct BarrierTests {
         #expect(refusals == [])
     }
 
+    @Test("waits in a table that was announced after the previous write")
+    func newlyAnnouncedTable() {
+        #expect(submit(write()).isDone)
+        missPrivateRow()
+        #expect(!submit(write()).isDone)
+    }
+
     @Test("writes the first private row only after all peers expect it, and later ones at once")
     func announcement() throws {
         let first = submit(write(readers: .changed(onlyAlice)))

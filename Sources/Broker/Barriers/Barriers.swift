@@ -25,6 +25,9 @@ final class Barriers {
     private var awaited: Set<NodeID> = []
     private var runs = RecentRuns()
     private var tables = AnnouncedTables()
+    /// The last table in this batch that expects no private rows. Asking the ledger takes a lock, so the answer is
+    /// reused. If the table is announced during the batch, its private row is newer than the batch's requests.
+    private var publicTable: TopicGeneration?
 
     /// What happens to a request.
     enum Verdict {
@@ -67,9 +70,13 @@ final class Barriers {
 
     // MARK: Requests
 
+    /// Call this before each batch of requests.
+    func beginBatch() { publicTable = nil }
+
     /// A quick check for publishes. If it is false, ``admit(_:_:arrival:mayWait:_:)`` is not needed.
-    func mayDelayWrites(to topic: TopicIndex) -> Bool {
-        !awaited.isEmpty && context.topics[topic].definition.kind == .table
+    func mayDelay(_ write: Command.Publish, to topic: TopicIndex) -> Bool {
+        guard !awaited.isEmpty, context.topics[topic].definition.kind == .table else { return false }
+        return hasPrivateMask(topic) || need(forReadersOf: write, to: topic) != nil
     }
 
     /// Decides whether a command may run now. If it must wait, this method starts the work that it waits for.
@@ -105,10 +112,11 @@ final class Barriers {
     private func need(of command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Need? {
         switch command {
         case .publish(let publish):
-            guard let topic = context.topics.index(of: publish.topic), mayDelayWrites(to: topic),
-                let need = need(of: publish, to: topic)
+            guard let topic = context.topics.index(of: publish.topic), mayDelay(publish, to: topic),
+                applies(to: .write, topic, sessionIndex, at: now)
             else { return nil }
-            return applies(to: .write, topic, sessionIndex, at: now) ? need : nil
+            if hasPrivateMask(topic), RowMessage.isDeletion(publish) { return Need(goal: .thisNodeIsCurrent) }
+            return need(forReadersOf: publish, to: topic)
         case .changeTopic(let name, _, let permission?):
             guard let topic = context.topics.index(of: name),
                 permission.addsReaders(to: context.topics[topic].definition.settings.permission),
@@ -119,10 +127,11 @@ final class Barriers {
         }
     }
 
-    private func need(of write: Command.Publish, to topic: TopicIndex) -> Need? {
-        if context.topics[topic].definition.settings.permission.isPrivate, RowMessage.isDeletion(write) {
-            return Need(goal: .thisNodeIsCurrent)
-        }
+    private func hasPrivateMask(_ topic: TopicIndex) -> Bool {
+        context.topics[topic].definition.settings.permission.isPrivate
+    }
+
+    private func need(forReadersOf write: Command.Publish, to topic: TopicIndex) -> Need? {
         let name = context.topics[topic].name
         let table = TopicGeneration(name: name, generation: context.topics[topic].definition.generation)
         let need: Need
@@ -132,10 +141,17 @@ final class Barriers {
             guard !tables.isConfirmed(table) else { return nil }
             need = Need(goal: .peersExpectPrivateRows, table: table)
         case .kept:
-            guard context.topics[topic].isRestricted || context.ledger.expectsPrivateRows(in: table) else { return nil }
+            guard context.topics[topic].isRestricted || expectsPrivateRows(in: table) else { return nil }
             need = Need(goal: .thisNodeIsCurrent)
         }
         return context.access.requiresReaders(in: name) ? nil : need
+    }
+
+    private func expectsPrivateRows(in table: TopicGeneration) -> Bool {
+        guard table != publicTable else { return false }
+        if context.ledger.expectsPrivateRows(in: table) { return true }
+        publicTable = table
+        return false
     }
 
     /// Whether an action goes through a barrier. One without permission does not, because a wait would reveal the

@@ -30,6 +30,7 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         context.applyTopicChanges(&turn)
         var publishes = publisher.beginBatch()
+        barriers.beginBatch()
         var count = 0
         var hasToken = false
         // Access each request by index, to avoid copying it. Most requests are publishes that can run at once, and
@@ -49,7 +50,7 @@ extension Shard {
                 // A publish needs no preparation if its topic is known and there is no delivery backlog.
                 if !mustWait, !deliverer.isBehind, !context.delayedPublishers.hasDeletions,
                     let topic = context.topics.indexWithoutCopying(of: publish.topic),
-                    !barriers.mayDelayWrites(to: topic)
+                    !barriers.mayDelay(publish, to: topic)
                 {
                     count += 1
                     chargeRequest(of: connection, &turn)
