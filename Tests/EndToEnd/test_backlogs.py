@@ -4,8 +4,7 @@ import contextlib
 import json
 
 import centrifugo
-from bystanders import MEBIBYTE, memory
-from cluster import Cluster
+from cluster import Cluster, eventually
 from crowd import connection, raise_own_limit, reset
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -80,23 +79,21 @@ def test_a_flood_of_requests_does_not_block_a_loop_that_is_behind(tmp_path):
 
 
 def test_the_backlogs_of_many_subscribers_share_one_memory_limit(monkeypatch):
+    """The node's size cannot show this. It also grows if other processes have used up the kernel's socket memory."""
     monkeypatch.setenv("ROOST_LOOPS", "1")
     raise_own_limit()
     with Cluster(1) as cluster, contextlib.ExitStack() as stack:
         node = cluster[0]
         publisher = stack.enter_context(contextlib.closing(Wire(node)))
-        for name in ("burst", "end"):
-            assert ask(publisher, "create-topic", topicName=name)[0]["ok"]
-        assert ask(publisher, "subscribe", topicName="end")[0]["ok"]
+        assert ask(publisher, "create-topic", topicName="burst")[0]["ok"]
         for _ in range(2_000):
             wire = connection(node)
             stack.callback(reset, wire)
             wire.sendall(b"GET /events?topics=burst HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert b" 200 " in wire.recv(4_096)
-        before = memory(node, "RssAnon")
-        # The large message starts the backlogs. The small ones must arrive before the loop has emptied them.
-        publisher.say("publish", topicName="burst", message="x" * 60_000)
-        send(publisher, {"method": "publish", "attributes": {"topicName": "burst", "message": 1}}, 2_000)
-        publisher.say("publish", topicName="end", message="the burst is over")
-        read_until(publisher, "the burst is over")
-        assert memory(node, "RssAnon") - before < 48 * MEBIBYTE  # about 18, or 80 without the limit
+        # The large message starts the backlogs. The small ones come in the same batch, so they join these backlogs.
+        messages = ["x" * 60_000] + [1] * 800
+        requests = [{"method": "publish", "attributes": {"topicName": "burst", "message": each}} for each in messages]
+        publisher.say("batch", messages=requests)
+        # The burst is too small to make a single subscriber slow. But a backlog's share is about 500 messages.
+        eventually("subscribers exceed their share", lambda: node.metric("roost_slow_consumers_total") >= 100)
