@@ -131,6 +131,16 @@ def test_a_trace_includes_the_subscribers_of_all_nodes(cluster, connect_client, 
     assert "user or admin" in outcomes["eve"]["reason"]
 
 
+def test_a_trace_hides_the_filters_from_a_user_who_may_not_read_the_topic(cluster, connect_client, trace, topic):
+    ann = connect_client(cluster[0], as_user("ann"))
+    ann.create(topic)
+    ann.subscribe(topic, filters={"result": "positive"})
+    traced = trace(cluster[1], bearer=as_user("eve", "watcher"), topic=topic)
+    ann.publish(topic, {"result": "negative"})
+    for kind in ("subscriber", "delivery"):
+        assert "result" not in traced.until(type=kind, outcome="filtered")["reason"]
+
+
 def test_messages_to_a_slow_reader_are_traced_as_queued_and_then_sent(cluster, connect_client, trace, topic):
     ann = connect_client(cluster[0], as_user("ann"))
     ann.create(topic)

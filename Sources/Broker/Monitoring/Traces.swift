@@ -180,6 +180,10 @@ package struct Traces {
             if !event.data.isEmpty, !showsData(of: event, in: trace, to: loop.sessions[sessionIndex].principal, loop) {
                 event.data = []
             }
+            // Together with the outcome, the filters would reveal facts about the message's content.
+            if event.outcome == .filtered, !loop.mayRead(event.topic, loop.sessions[sessionIndex].principal) {
+                event.reason = "it gets only messages that match its filters"
+            }
             trace.append([event])
             note(event, from: report.node, &trace, loop, at: turn.now)
         }
