@@ -8,7 +8,8 @@ from contextlib import ExitStack, closing
 from bystanders import cpu_seconds, memory
 from cluster import Cluster, eventually
 from live import LIMIT, live
-from node_threads import frozen, loop_threads
+from node_threads import frozen, loop_threads, named_threads
+from tokens import auth_flags, token
 from wire import Wire
 
 
@@ -55,6 +56,43 @@ def test_the_redeliveries_of_consumer_groups_do_not_pile_up(monkeypatch):
             let_work(node, 4)
             assert memory(node) - before < 128 << 20
         client.create("after")
+
+
+def test_the_pages_that_consumer_groups_have_read_do_not_pile_up(tmp_path):
+    topics = [f"jobs/{number}" for number in range(100)]
+    with_execute, without_execute = 127 << 7, (127 - 32) << 7
+    eve = token("eve", ["user"])
+    flags = auth_flags(tmp_path, "loops: 1\nlimits: {memory-bytes: 134217728}\n")
+    with Cluster(1, *flags, token=token("root", ["admin"])) as cluster, ExitStack() as stack:
+        node = cluster[0]
+        owner, admin = stack.enter_context(live(node, eve)), stack.enter_context(live(node, node.token))
+        worker = stack.enter_context(live(node, eve))
+        worker.ask("open-consumer", consumer="worker", window=1_000)
+        for name in topics:
+            owner.create(name)
+            worker.ask("consume", topicName=name, group="workers")
+            admin.publish(name, "start")
+        for _ in topics:
+            worker.ask("ack", delivery=worker.event()["delivery"])
+        # Without the right to execute, the worker may not consume. So each group falls behind by one large message.
+        owner.ask_for(len(topics), "set-topic", topicName=topics, permission=without_execute)
+        for name in topics:
+            admin.publish(name, "x" * 1_000_000, ack="stored")
+        pages, before = node.metric("roost_catch_up_pages_total"), memory(node)
+        with ExitStack() as frozen_log:
+            frozen_log.enter_context(frozen(named_threads(node, "roost-log")[0], is_loop=False))
+            owner.send({"method": "set-topic", "attributes": {"topicName": topics, "permission": with_execute}})
+            eventually("all groups read", lambda: node.metric("roost_catch_up_pages_total") >= pages + len(topics))
+            with frozen(loop_threads(node)[-1]):
+                frozen_log.close()
+                let_work(node, 4)
+                assert memory(node) - before < 56 << 20
+        missing = set(topics)
+        while missing:
+            event = worker.events.get(timeout=LIMIT)
+            worker.ask("ack", delivery=event["delivery"])
+            if event["data"] != "start":
+                missing.discard(event["topic"])
 
 
 def errors(wire, method, topics, **attributes):

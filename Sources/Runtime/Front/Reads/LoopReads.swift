@@ -14,6 +14,9 @@ final class LoopReads {
         let hasMoreReaders: Bool
     }
 
+    /// The session under which the reads of all consumer groups wait. A group has no session of its own.
+    private static let consumerGroups = ConnectionID(index: .max, generation: 0)
+
     private var jobs: ServiceQueues
     private var sharedReads = SharedReads()
     private var sharedReport = SharedReport()
@@ -30,13 +33,16 @@ final class LoopReads {
     // MARK: The queues
 
     /// Queues a job (see ``ServiceQueues``). If the session that waits for the job has closed, the job is dropped. A
-    /// job that is not tied to a session starts at once.
+    /// job that is not tied to a session starts at once, unless it is for a consumer group.
     private func enqueue(_ id: ReadID, as kind: ServiceQueues.Kind, on loop: FrontLoop, start: @escaping () -> Void) {
         let shard = loop.shard
         if Self.isAbandoned(id, on: loop) { return shard.cancelRead(id) }
-        guard let connection = shard.connection(awaiting: id) else { return start() }
+        let (session, isForConsumer) = (shard.connection(awaiting: id), shard.isForConsumer(id))
+        guard session != nil || isForConsumer else { return start() }
+        let connection = session ?? Self.consumerGroups
+        // A group's read must not replace that of another group.
         let job = ServiceQueues.Job(
-            id, of: owner(of: id, on: loop), isForConsumer: shard.isForConsumer(id), start: start)
+            id, of: owner(of: id, on: loop), isForConsumer: isForConsumer && session != nil, start: start)
         let replaced = jobs.add(job, as: kind, of: connection, root: shard.root(of: connection))
         if let replaced { shard.cancelRead(replaced) }
     }
@@ -63,11 +69,13 @@ final class LoopReads {
     /// ``ServiceQueues/releaseSlowReads()``.
     func releaseSlowReads(on loop: FrontLoop) {
         let abandoned = sharedReads.removeReaders { Self.isAbandoned($0, on: loop) }
-        for id in abandoned {
-            loop.shard.cancelRead(id)
-            jobs.readCancelled(id)
-        }
+        for id in abandoned { cancelStarted(id, on: loop) }
         jobs.releaseSlowReads()
+    }
+
+    private func cancelStarted(_ id: ReadID, on loop: FrontLoop) {
+        loop.shard.cancelRead(id)
+        jobs.readCancelled(id)
     }
 
     // MARK: Messages
@@ -81,6 +89,8 @@ final class LoopReads {
 
     /// Sends a read to the log, unless an equal read is in progress.
     private func startRead(_ id: ReadID, _ read: TopicRead, on loop: FrontLoop) {
+        // A group may have ended while its read was waiting. The queues are in use now, so cancel it in a later task.
+        guard !loop.shard.isAbandoned(id) else { return loop.port.run { $0.reads.cancelStarted(id, on: $0) } }
         guard !sharedReads.join(id, read) else { return }
         let cancellation = sharedReads.cancellation(of: id)
         loop.services.read(read, cancellation: cancellation) { [port = loop.port, topic = read.topic] result in

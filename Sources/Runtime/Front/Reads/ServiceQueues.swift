@@ -157,7 +157,7 @@ package struct ServiceQueues {
 /// any number of jobs. Jobs over the limit wait in this queue, which serves the users in turn. A user's connections
 /// share that user's turns, and a connection's sessions share the connection's turns. So a client gains nothing by
 /// opening many. When a session closes, its waiting jobs are dropped. The broker limits the number of jobs of each
-/// session.
+/// session. Consumer groups share one session, and the rate limit on joins bounds how fast they can add jobs.
 private struct ServiceQueue {
     typealias Job = ServiceQueues.Job
 
