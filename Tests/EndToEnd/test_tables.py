@@ -139,6 +139,10 @@ def test_misspelled_or_misplaced_readers_do_not_make_a_public_row(node, connect_
     assert node.call("POST", path, {"message": message, "Readers": ann})[0] == 400
     misplaced = {"attributes": {"topicName": topic, "message": message}, "readers": ann}
     assert node.call("POST", "/action/world/publish_to_topic", misplaced)[0] == 400
+    for url in (path + "?readers=ann", path + "?reader=ann", "/action/world/publish_to_topic?readers=ann"):
+        assert node.call("POST", url, misplaced["attributes"])[0] == 400
+    with pytest.raises(Refused, match='INVALID_MESSAGE.*"readers"'):
+        client.ask("request", topicName=topic, message=message, readers=ann)
     client.send({"id": 1, "method": "publish", **misplaced})
     assert client.others.get(timeout=LIMIT)["code"] == "INVALID_MESSAGE"
     assert row(node, topic, "a")[0] == 404

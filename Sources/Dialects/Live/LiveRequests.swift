@@ -6,8 +6,12 @@ import Model
 enum LiveRequests {
     /// Parses `{"topicName", "message", "timeout"?}` into one request for each topic.
     static func requests(_ attributes: LiveAttributes) throws(Refusal) -> [Command] {
-        guard let message = try attributes.view.requestFields(["message"])[0] else {
+        let fields = try attributes.view.requestFields(["message", "readers"])
+        guard let message = fields[0] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
+        }
+        guard fields[1]?.isNull ?? true else {
+            throw .invalidMessage("a request cannot have \"readers\": to limit who gets it, use a private topic")
         }
         let timeout = try attributes.integer("timeout", in: 1...300_000)
         let payload = Array(message.bytes)

@@ -176,7 +176,7 @@ struct RESTEndpoint: Sendable {
     /// display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
-        let body = try RequestReading.object(try await read(request, of: principal))
+        let body = try await publishBody(of: request, principal)
         guard body["attributes"] == nil || body["readers"] == nil else {
             throw Refusal.invalidMessage("\"readers\" must be inside \"attributes\"")
         }
@@ -188,6 +188,16 @@ struct RESTEndpoint: Sendable {
         guard case .published = try await perform(command, as: principal, context) else { throw unexpected }
         let notice = #"{"type":"success","title":"Success","message":"message published"}"#
         return .json(.ok, Array(#"[{"ResponseType":"client.notify","Attributes":\#(notice)}]"#.utf8))
+    }
+
+    /// Reads the body of a publish. Other parameters in the URL are ignored, but ignoring `readers` would make a
+    /// private row public.
+    private func publishBody(of request: Request, _ principal: Principal) async throws -> JSONView {
+        let body = try RequestReading.object(try await read(request, of: principal))
+        guard ["readers", "reader", "Readers"].allSatisfy({ request.query($0) == nil }) else {
+            throw Refusal.invalidMessage("\"readers\" must be in the body, not in the URL")
+        }
+        return body
     }
 
     private func listTopics(_ request: Request, _ context: RoostContext) async throws -> Response {
@@ -233,7 +243,7 @@ struct RESTEndpoint: Sendable {
             let body = try RequestReading.object(try await read(request, of: principal))
             return try await success(try RequestReading.changeTopic(name, body), as: principal, context)
         case (.post, true):
-            let body = try RequestReading.object(try await read(request, of: principal))
+            let body = try await publishBody(of: request, principal)
             return try await success(try RequestReading.publish(name, body), as: principal, context)
         case (.get, true):
             return try await success(try RequestReading.history(name, query: request.query), as: principal, context)
