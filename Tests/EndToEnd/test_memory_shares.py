@@ -3,6 +3,7 @@
 import json
 import os
 import resource
+import time
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
@@ -413,3 +414,25 @@ def test_a_full_node_checks_no_passwords(tmp_path, monkeypatch, limit, used):
         inflate(cluster[0].process.pid, used * MEBIBYTE - memory(cluster[0]))
         status, answer = cluster[0].call(*login)
         assert status == 429 and "short of memory" in str(answer)
+
+
+@pytest.mark.parametrize("method", ["subscribe", "consume"])
+def test_one_user_cannot_send_the_peers_wildcards_at_any_rate(tmp_path, method):
+    """With these settings, the burst is 1,024 wildcards, and 128 more are allowed every second."""
+    flags = auth_flags(tmp_path, f"loops: 8\nlimits: {{memory-bytes: {128 * MEBIBYTE}}}\n")
+    with Cluster(3, *flags, token=ROOT) as cluster, closing(Wire(cluster[0], token=EVE)) as eve:
+        eve.say("open-consumer", id="open", consumer="eve", expiry=0)
+        eve.answer("open")
+        replies, start = [], time.monotonic()
+        for end in range(100, 3_001, 100):
+            for number in range(end - 100, end):
+                eve.say(method, id=1, topicName=f"{number}/#")
+            while len(replies) < end:
+                replies += [reply for reply in eve.receive() if '"ok":' in reply]
+        refusals = [json.loads(reply)["code"] for reply in replies if '"ok":false' in reply]
+        assert 1_024 <= len(replies) - len(refusals) <= 1_026 + 128 * (time.monotonic() - start)
+        assert set(refusals) <= {"RATE_LIMIT_EXCEEDED" if method == "subscribe" else "INTERNAL_ERROR"}
+        # The node gives new connections to its loops in turn.
+        for number in range(8):
+            with live(cluster[0], ADA) as ada:
+                ada.subscribe(f"ada/{number}/#")

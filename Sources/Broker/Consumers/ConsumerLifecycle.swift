@@ -260,7 +260,7 @@ final class ConsumerLifecycle {
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in wanted {
             if let refusal = refusal(of: subscription, for: consumer, sessionIndex)
-                ?? chargeJoins([subscription.id], of: consumer, at: turn.now.monotonic)
+                ?? chargeRates([subscription.id], of: consumer, at: turn.now.monotonic)
             {
                 monitoring.noteRefusal(of: subscription.id.filter, refusal, context.sessions[sessionIndex], &turn)
                 results.append((subscription.id, .failure(refusal)))
@@ -302,7 +302,7 @@ final class ConsumerLifecycle {
         guard sharing.hasMemory(toAnnounce: ids, of: consumer) else {
             return close(consumer, because: .shortOfMemory, &turn)
         }
-        if let refusal = chargeJoins(ids, of: consumer, at: turn.now.monotonic) {
+        if let refusal = chargeRates(ids, of: consumer, at: turn.now.monotonic) {
             return close(consumer, because: refusal, &turn)
         }
         if let sessionIndex = context.session(of: consumer), !admitAnnouncements(ids, of: sessionIndex) {
@@ -357,13 +357,21 @@ final class ConsumerLifecycle {
             of: sessionIndex)
     }
 
-    /// Counts the subscriptions that add a group towards their user's rate. The refusal reports a brief overload, so
-    /// a failed resume keeps its state, and MQTT clients try again.
-    private func chargeJoins(_ ids: [ConsumerSubscription.ID], of consumer: Consumer, at now: MonotonicTime) -> Refusal?
+    /// Counts the subscriptions that add a group or a wildcard towards their user's rates. The refusal reports a brief
+    /// overload, so a failed resume keeps its state, and MQTT clients try again.
+    private func chargeRates(_ ids: [ConsumerSubscription.ID], of consumer: Consumer, at now: MonotonicTime) -> Refusal?
     {
         guard let sessionIndex = context.session(of: consumer) else { return nil }
-        let count = ids.count(where: { $0.group != nil && consumer.subscriptions[$0] == nil })
-        return context.admitJoins(count, of: sessionIndex, at: now) ? nil : .loopIsBehind
+        let principal = context.sessions[sessionIndex].principal
+        let added = ids.filter { consumer.subscriptions[$0] == nil }
+        let wildcards = added.count {
+            $0.filter.hasWildcard
+                && (needsAnnouncement($0) || context.access.hidesSubscribers(of: $0.filter, from: principal))
+        }
+        let isAdmitted =
+            context.admitJoins(added.count { $0.group != nil }, of: sessionIndex, at: now)
+            && context.admitWildcards(wildcards, of: sessionIndex, at: now)
+        return isAdmitted ? nil : .loopIsBehind
     }
 
     private func overloadRefusal(of id: ConsumerSubscription.ID, _ principal: Principal) -> Refusal? {

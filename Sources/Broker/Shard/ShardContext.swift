@@ -55,6 +55,8 @@ package final class ShardContext {
 
     /// See ``admitJoins(_:of:at:)``.
     private var joinRates: UserRates
+    /// See ``admitWildcards(_:of:at:)``.
+    private var wildcardRates: UserRates
     private var announcementAllowance: AnnouncementAllowance
     /// Typing and presence states have their own allowance, so that they cannot keep a user from subscribing.
     private var presenceUpdateAllowance: AnnouncementAllowance
@@ -82,6 +84,7 @@ package final class ShardContext {
         joinRates = UserRates(
             perSecond: max(1, Self.joinsPerSecond / location.loops),
             burst: max(Self.joinBurst, settings.presence.perLoop))
+        wildcardRates = UserRates(perSecond: max(1, settings.wildcardBurst / 8), burst: settings.wildcardBurst)
         announcementAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
         presenceUpdateAllowance = AnnouncementAllowance(limit: settings.announcementAllowance)
         sessions = Sessions(settings: settings)
@@ -249,11 +252,16 @@ extension ShardContext {
     /// Every node must apply each join, and so must each of its event loops. Leaving needs no limit, because it follows
     /// a join.
     func admitJoins(_ count: Int, of sessionIndex: SessionIndex, at now: MonotonicTime) -> Bool {
-        guard count > 0 else { return true }
-        let user = account(of: sessionIndex)
-        guard joinRates.debt(of: user, at: now) == .zero else { return false }
-        joinRates.charge(count, to: user, at: now)
-        return true
+        count == 0 || joinRates.admit(count, from: account(of: sessionIndex), at: now)
+    }
+
+    /// Counts wildcards that are new to the other nodes. Returns false if the user has exceeded the rate for them.
+    ///
+    /// Each peer keeps a copy, and cannot refuse it. Without a rate, a user could fill all nodes with wildcards before
+    /// the copies arrive, and so before any node knows that it is short of memory.
+    func admitWildcards(_ count: Int, of sessionIndex: SessionIndex, at now: MonotonicTime) -> Bool {
+        guard count > 0, case let copies = count * (ledger.memberCount - 1), copies > 0 else { return true }
+        return wildcardRates.admit(copies, from: account(of: sessionIndex), at: now)
     }
 
     /// Counts subscriptions that the other nodes must remember, if one of those nodes is short of memory. Returns false

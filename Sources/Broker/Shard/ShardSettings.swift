@@ -38,6 +38,9 @@ package struct ShardSettings: Sendable {
     /// How many new entries one user can make an event loop announce to the other nodes, while one of them is
     /// short of memory; default 4,096. The loop divides it by the cluster's size. See ``AnnouncementAllowance``.
     package var announcementAllowance = 4_096
+    /// How many copies of new wildcards one user can make an event loop send at once; default 1,000,000. Each peer gets
+    /// one copy. An eighth of this burst is renewed every second.
+    package var wildcardBurst = 1_000_000
     /// While the node is short of memory, these values cap the limits on the loaded messages of groups, and on the read
     /// positions of consumer groups. Defaults 4 and 8 MiB, which are the limits of the smallest node.
     package var groupBytesInShortage = (messages: 4 << 20, positions: 8 << 20)

@@ -22,6 +22,13 @@ struct UserRates {
         fullAt[user].map { max(.zero, $0 - now - refillTime) } ?? .zero
     }
 
+    /// Charges a cost, unless the user is in debt. Returns whether it did.
+    mutating func admit(_ cost: Int, from user: String, at now: MonotonicTime) -> Bool {
+        guard debt(of: user, at: now) == .zero else { return false }
+        charge(cost, to: user, at: now)
+        return true
+    }
+
     mutating func charge(_ cost: Int, to user: String, at now: MonotonicTime) {
         if fullAt.count >= cleanupCount {
             fullAt = fullAt.filter { $0.value > now }

@@ -115,6 +115,10 @@ final class SubscriptionHandler {
             if filter.hasWildcard || command.filters.count > 1 { try since?.checkForSeveralTopics() }
             let joins = consumes || (command.presence == .member && causesPresenceEvent(command, filter, sessionIndex))
             if joins, !context.admitJoins(1, of: sessionIndex, at: turn.now.monotonic) { throw Refusal.rateLimited }
+            let wildcards = filter.hasWildcard && isNewToPeers(filter, sessionIndex) ? 1 : 0
+            if !context.admitWildcards(wildcards, of: sessionIndex, at: turn.now.monotonic) {
+                throw Refusal.rateLimited
+            }
             guard context.admitAnnouncements(announcementCount(command, filter, sessionIndex), of: sessionIndex) else {
                 throw Refusal.peerIsShortOfMemory
             }

@@ -87,6 +87,8 @@ package struct MemoryShares {
     package let allowanceBytes: Int
     /// What one user may announce while a peer is short of memory: ``ShardSettings/announcementAllowance``.
     package let announcementAllowance: Int
+    /// How many copies of new wildcards one user may cause at once: ``ShardSettings/wildcardBurst``.
+    package let wildcardBurst: Int
 
     /// - Parameter bytes: the setting `limits.memory-bytes`.
     package init(bytes: Int, loops: Int) {
@@ -134,6 +136,8 @@ package struct MemoryShares {
         // All users together may add four times each allowance. A peer needs about 1 KiB for an announcement.
         allowanceBytes = bytes / 64
         announcementAllowance = allowanceBytes / loops / 1_024
+        // A copy takes about 512 bytes. So a burst on all loops of all nodes takes a sixteenth of each node's memory.
+        wildcardBurst = bytes / 16 / 512 / loops
         countedTopics = min(ShardSettings().presence.countedTopics, bytes / Self.bytesPerCountedTopic)
         // A response is built and framed in one step, which briefly takes about three times its size. Use whole MiB,
         // because errors name the limit in that unit.

@@ -16,6 +16,7 @@ extension ShardSettings {
             requests.bytesPerLoop = shares.loopQueueBytes
             waitingWriteBytes = shares.loopQueueBytes
             announcementAllowance = shares.announcementAllowance
+            wildcardBurst = shares.wildcardBurst
             peerOrderBytes = shares.peerOrderBytes
             presence.countedTopics = shares.countedTopics
             reads.totalRecentBytes = shares.loopQueueBytes / 2
