@@ -348,13 +348,10 @@ final class ConsumerLifecycle {
         return admitAnnouncements([id], of: sessionIndex) ? nil : .peerIsShortOfMemory
     }
 
-    /// See ``ShardContext/admitAnnouncements(_:of:)``. If the client may not learn of other subscribers, the result
-    /// does not depend on whether they use the same filters.
+    /// See ``ShardContext/admitAnnouncements(_:of:)``.
     private func admitAnnouncements(_ ids: [ConsumerSubscription.ID], of sessionIndex: SessionIndex) -> Bool {
         let principal = context.sessions[sessionIndex].principal
-        return context.admitAnnouncements(
-            ids.count { needsAnnouncement($0) || context.access.hidesSubscribers(of: $0.filter, from: principal) },
-            of: sessionIndex)
+        return context.admitAnnouncements(ids.count { countsAsAnnouncement($0, for: principal) }, of: sessionIndex)
     }
 
     /// Counts the subscriptions that add a group or a wildcard towards their user's rates. The refusal reports a brief
@@ -364,10 +361,7 @@ final class ConsumerLifecycle {
         guard let sessionIndex = context.session(of: consumer) else { return nil }
         let principal = context.sessions[sessionIndex].principal
         let added = ids.filter { consumer.subscriptions[$0] == nil }
-        let wildcards = added.count {
-            $0.filter.hasWildcard
-                && (needsAnnouncement($0) || context.access.hidesSubscribers(of: $0.filter, from: principal))
-        }
+        let wildcards = added.count { $0.filter.hasWildcard && countsAsAnnouncement($0, for: principal) }
         let isAdmitted =
             context.admitJoins(added.count { $0.group != nil }, of: sessionIndex, at: now)
             && context.admitWildcards(wildcards, of: sessionIndex, at: now)
@@ -377,8 +371,13 @@ final class ConsumerLifecycle {
     private func overloadRefusal(of id: ConsumerSubscription.ID, _ principal: Principal) -> Refusal? {
         guard context.hasMemory(Session.subscriptionBytes) else { return .shortOfMemory }
         guard context.hasControlBacklog(.announcements) else { return nil }
-        return needsAnnouncement(id) || context.access.hidesSubscribers(of: id.filter, from: principal)
-            ? .loopIsBehind : nil
+        return countsAsAnnouncement(id, for: principal) ? .loopIsBehind : nil
+    }
+
+    /// Whether the limits on announcements apply to a subscription. If the client may not learn of other subscribers,
+    /// the result does not depend on whether they use the same filter.
+    private func countsAsAnnouncement(_ id: ConsumerSubscription.ID, for principal: Principal) -> Bool {
+        needsAnnouncement(id) || context.access.hidesSubscribers(of: id.filter, from: principal)
     }
 
     /// Whether the other nodes may have to be told about a subscription.
