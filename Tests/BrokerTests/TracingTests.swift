@@ -415,6 +415,7 @@ struct TracingTests {
     func reusedName() {
         bench.create("rooms/vault", mask: .ownerOnly)
         let (watcher, owner) = (trace("rooms/vault"), bench.open(0, user("alice")))
+        bench.send(.follow("rooms/vault", conditions: [.event("sale")]), from: owner)
         var delayed: [PeerMessage] = []
         bench.losesPeerMessage = { message in
             delayed.append(message)
@@ -429,6 +430,7 @@ struct TracingTests {
         read(watcher)
         let shown = told.events.filter { $0.kind == .published }.map { String(decoding: $0.data, as: UTF8.self) }
         #expect(shown == ["", "8"])
+        #expect(lines(.delivery).first == "delivery alice filtered: it gets only messages that match its filters")
     }
 
     @Test("is refused to those who may not monitor, without a subject, and beyond the limit")

@@ -177,12 +177,10 @@ package struct Traces {
             let about = NodeID(event.node) ?? report.node
             if about != report.node, noteFormerUsers(event, of: about, &trace) { continue }
             event.node = trace.members[about]?.name ?? event.node
-            if !event.data.isEmpty, !showsData(of: event, in: trace, to: loop.sessions[sessionIndex].principal, loop) {
+            if !showsContent(of: event, in: trace, to: loop.sessions[sessionIndex].principal, loop) {
                 event.data = []
-            }
-            // Together with the outcome, the filters would reveal facts about the message's content.
-            if event.outcome == .filtered, !loop.mayRead(event.topic, loop.sessions[sessionIndex].principal) {
-                event.reason = "it gets only messages that match its filters"
+                // Together with the outcome, the filters would reveal facts about the message's content.
+                if event.outcome == .filtered { event.reason = "it gets only messages that match its filters" }
             }
             trace.append([event])
             note(event, from: report.node, &trace, loop, at: turn.now)
@@ -197,12 +195,14 @@ package struct Traces {
         sendEvents(of: report.id.number, &turn)
     }
 
-    /// Whether the operator may see an event's payload. The permissions of a new topic do not apply to the messages of
-    /// a deleted topic with the same name.
-    private func showsData(of event: TraceEvent, in trace: Trace, to principal: Principal, _ loop: LoopView) -> Bool {
-        guard let name = event.topic, let topic = loop.topics[name]?.definition, let message = event.message,
-            loop.mayRead(name, principal)
-        else { return false }
+    /// Whether the operator may see an event's payload and the subscriber's filters. The permissions of a new topic do
+    /// not apply to the messages of a deleted topic with the same name.
+    private func showsContent(of event: TraceEvent, in trace: Trace, to principal: Principal, _ loop: LoopView) -> Bool
+    {
+        guard let name = event.topic, let topic = loop.topics[name]?.definition, loop.mayRead(name, principal) else {
+            return false
+        }
+        guard let message = event.message else { return event.data.isEmpty }
         return loop.access.isAdmin(principal) || !trace.mayPrecede(message, topic)
     }
 
