@@ -144,6 +144,16 @@ final class ServiceQueuesTests {
         #expect(started == [1, 4, 2, 3])
     }
 
+    @Test(
+        "runs fewer reads on a loop with little memory, also during a shortage",
+        arguments: [(mebibytes: 1, reads: 2), (24, 3), (32, 4)], [false, true])
+    func smallLoop(_ loop: (mebibytes: Int, reads: Int), isShortOfMemory: Bool) {
+        queues = ServiceQueues(memory: loop.mebibytes << 20)
+        queues.setShortOfMemory(isShortOfMemory)
+        for number: UInt64 in 1...10 { add(number, of: 0, root: 0) }
+        #expect(started.count == loop.reads)
+    }
+
     @Test("keeps only the latest read for the consumer of a session")
     func consumerReads() {
         add(1, of: 0, root: 0)

@@ -6,7 +6,7 @@ import Model
 /// own queue.
 package struct ServiceQueues {
     /// The maximum number of log reads in flight is within this range. It depends on the memory.
-    private static let readLimits = 8...256
+    private static let readLimits = 2...256
     /// The event loop may run one concurrent log read for each 8 MiB of its memory. A read returns about 1 MiB, so the
     /// results use about an eighth of that memory.
     private static let memoryPerRead = 8 << 20
@@ -113,7 +113,7 @@ package struct ServiceQueues {
 
     private mutating func limitReads() {
         let (reads, bytes) = isShortOfMemory ? Self.shortageLimits : (readLimit, Self.waitingPageLimit)
-        logReads.setLimit(waitingPageBytes > bytes ? 0 : reads)
+        logReads.setLimit(waitingPageBytes > bytes ? 0 : min(reads, readLimit))
         startExtraReads()
     }
 
