@@ -94,6 +94,21 @@ struct DeliveryBacklogTests {
         #expect(submit([publish], from: bystander) == 1)
     }
 
+    @Test("lets no message overtake the creation of its private twin")
+    func newTwin() {
+        submit(burst, from: publisher)
+        let creation = TopicCreation(
+            name: topic("twin"), kind: .stream, durability: .disk, owner: "alice", groups: [],
+            settings: TopicSettings(permission: .ownerOnly))
+        _ = bench.ledger.createTopic(creation)
+        var publish = Command.Publish(topic: topic("quiet"), payload: [49])
+        publish.twin = topic("twin")
+        #expect(submit([.publish(publish)], from: bystander) == 0)
+        finish()
+        #expect(submit([.publish(publish)], from: bystander) == 1)
+        #expect(bench.lines(bystander).last?.hasPrefix("refused INVALID_MESSAGE") == true)
+    }
+
     @Test("lets a subscription wait only for the messages that were there before it, and starts it in the backlog")
     func noStarvation() {
         submit(burst, from: publisher)

@@ -28,7 +28,7 @@ extension Command {
     /// The topics whose permissions decide whether the command may run. Wildcard filters are not included.
     var namedTopics: [TopicName] {
         switch self {
-        case .publish, .consumer(.open): message.map { [$0.topic] } ?? []
+        case .publish, .consumer(.open): message.map { [$0.topic, $0.twin].compactMap(\.self) } ?? []
         case .subscribe(let subscribe): subscribe.filters.compactMap(\.exact)
         case .consumer(.subscribe(let subscriptions)): subscriptions.compactMap(\.id.filter.exact)
         case .createTopic(let create): [create.name]
