@@ -7,7 +7,7 @@ import cent
 import pytest
 
 import mqtt
-from centrifugo import CONFIGURATION, flags, publish
+from centrifugo import CONFIGURATION, Raw, flags, publish
 from cluster import Cluster, eventually
 from live import Refused, live
 from tokens import auth_flags, token
@@ -158,6 +158,18 @@ def test_a_publication_for_a_private_topic_does_not_go_to_its_escaped_twin(tmp_p
         with pytest.raises(cent.CentApiResponseError):
             publish(node, name, "secret")
         assert eve.history(twin) == []
+
+
+def test_presence_in_a_private_topic_does_not_go_to_its_escaped_twin(tmp_path):
+    owner = token("ann", ["user"], info="secret")
+    with Cluster(1, *auth_flags(tmp_path), token=ADMIN) as (node,), live(node, owner) as ann:
+        member = Raw(node)
+        with member.socket:
+            member.ask("connect", token=owner)
+            for name in ["jos%C3%A9", "prive\u0301"]:
+                ann.create(name.replace("e\u0301", "\u00e9"), permission=127 << 7)
+                assert member.ask("subscribe", channel=name) == 107  # bad request
+            assert "epoch" in member.ask("subscribe", channel="open%C3%A9")
 
 
 def test_a_twin_does_not_block_a_channel_in_a_namespace(tmp_path):

@@ -224,6 +224,30 @@ package final class Authorizer {
         standIn(for: name, principal) ?? context.access.expectedDefinition(of: name, for: principal)
     }
 
+    /// Refuses content for the topic `name` that is probably meant for its ``Command/Publish/twin``, which may have
+    /// fewer readers. The twin counts only if the client may use it, so the refusal reveals no hidden topic.
+    func twinRefusal(_ twin: TopicName?, of name: TopicName, _ action: AccessAction, _ sessionIndex: SessionIndex)
+        -> Refusal?
+    {
+        guard let twin else { return nil }
+        let principal = context.sessions[sessionIndex].principal
+        let definition = context.topics[twin]?.definition ?? expectedDefinition(of: twin, for: principal)
+        guard context.access.refusal(of: action, on: twin, definition, for: principal) == nil,
+            takesPrecedence(twin, over: name)
+        else { return nil }
+        return .invalidMessage(
+            "in this protocol, the name means the topic \"\(name)\", not the private topic or table "
+                + "\"\(twin)\": use another protocol, or a name in Unicode NFC without %")
+    }
+
+    /// Only a twin that can have secrets counts: a private topic, or a table, whose rows can be private. The owner and
+    /// age of the topic `name` do not matter: an attacker can create it first, even in the publisher's name.
+    private func takesPrecedence(_ twin: TopicName, over name: TopicName) -> Bool {
+        if context.access.protects(twin, butNot: name) { return true }
+        guard let definition = context.topics[twin]?.definition else { return false }
+        return definition.settings.permission.isPrivate || definition.kind == .table
+    }
+
     /// Returns a substitute definition for checking permissions on a topic that does not exist yet; nil if there is no
     /// substitute.
     ///

@@ -11,6 +11,8 @@ package struct ChannelOptions: Sendable {
     package var grant: TopicRights = []
     /// The name and state that other clients see for this subscriber in presence; nil to show the session's user.
     package var identity: MemberIdentity?
+    /// Another topic in which the client may mean to show its ``identity``. See ``Command/Publish/twin``.
+    package var twin: TopicName?
     package var occupancy: OccupancyOptions = []
 
     package init() {}

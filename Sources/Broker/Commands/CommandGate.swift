@@ -95,7 +95,8 @@ final class CommandGate {
     private func createTopicsOnFirstUse(by command: Command, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         if let message = command.message {
             guard context.topics.index(of: message.topic) == nil, message.mayCreateTopic,
-                validator.checkFormat(of: message) == nil, validator.checkAmbiguity(of: message, sessionIndex) == nil
+                validator.checkFormat(of: message) == nil,
+                authorizer.twinRefusal(message.twin, of: message.topic, .write, sessionIndex) == nil
             else { return true }
             return topicHandler.createOnFirstUse(
                 message.topic, toDo: .write, message.createsTopic, grant: nil, sessionIndex, &turn)
@@ -104,7 +105,9 @@ final class CommandGate {
         let action: AccessAction = subscribe.joinsGroup || subscribe.responds ? .consume : .read
         if subscribe.channel.waitsForTopic, action == .read { return true }
         for filter in subscribe.filters {
-            guard let name = filter.exact, context.topics.indexWithoutCopying(of: name) == nil else { continue }
+            guard let name = filter.exact, context.topics.indexWithoutCopying(of: name) == nil,
+                authorizer.twinRefusal(subscribe.channel.twin, of: name, .read, sessionIndex) == nil
+            else { continue }
             guard !context.ledger.hasTopicChangeBacklog,
                 topicHandler.createOnFirstUse(
                     name, toDo: action, subscribe.channel.topicDefaults, grant: subscribe.channel, sessionIndex, &turn)

@@ -29,7 +29,8 @@ extension Command {
     var namedTopics: [TopicName] {
         switch self {
         case .publish, .consumer(.open): message.map { [$0.topic, $0.twin].compactMap(\.self) } ?? []
-        case .subscribe(let subscribe): subscribe.filters.compactMap(\.exact)
+        case .subscribe(let subscribe):
+            subscribe.filters.compactMap(\.exact) + (subscribe.channel.twin.map { [$0] } ?? [])
         case .consumer(.subscribe(let subscriptions)): subscriptions.compactMap(\.id.filter.exact)
         case .createTopic(let create): [create.name]
         case .history(let history): [history.topic]

@@ -19,7 +19,10 @@ package final class PublishValidator {
         _ publish: Command.Publish, to known: TopicIndex? = nil, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = authorizer.admitRequest(sessionIndex, at: turn.now) { return refusal }
-        if let refusal = checkFormat(of: publish) ?? checkAmbiguity(of: publish, sessionIndex) { return refusal }
+        if let refusal = checkFormat(of: publish) { return refusal }
+        if let refusal = authorizer.twinRefusal(publish.twin, of: publish.topic, .write, sessionIndex) {
+            return refusal
+        }
         let topic: TopicIndex
         if let known {
             topic = known
@@ -67,28 +70,6 @@ package final class PublishValidator {
                 "topic \"\(publish.topic)\" is kept in memory: \"ack\" must be \"none\" or \"accepted\"")
         }
         return nil
-    }
-
-    /// Refuses a message that is probably meant for its ``Command/Publish/twin``, which may have fewer readers. The
-    /// twin counts only if the client may write to it, so the refusal reveals no hidden topic.
-    func checkAmbiguity(of publish: Command.Publish, _ sessionIndex: SessionIndex) -> Refusal? {
-        guard let twin = publish.twin else { return nil }
-        let principal = context.sessions[sessionIndex].principal
-        let definition = context.topics[twin]?.definition ?? authorizer.expectedDefinition(of: twin, for: principal)
-        guard context.access.refusal(of: .write, on: twin, definition, for: principal) == nil,
-            takesPrecedence(twin, over: publish.topic)
-        else { return nil }
-        return .invalidMessage(
-            "in this protocol, the name means the topic \"\(publish.topic)\", not the private topic or table "
-                + "\"\(twin)\": use another protocol, or a name in Unicode NFC without %")
-    }
-
-    /// Only a twin that can have secrets counts: a private topic, or a table, whose rows can be private. The owner and
-    /// age of the topic `name` do not matter: an attacker can create it first, even in the publisher's name.
-    private func takesPrecedence(_ twin: TopicName, over name: TopicName) -> Bool {
-        if context.access.protects(twin, butNot: name) { return true }
-        guard let definition = context.topics[twin]?.definition else { return false }
-        return definition.settings.permission.isPrivate || definition.kind == .table
     }
 
     /// Runs the checks that do not depend on the topic. Returns nil if the message passes them.

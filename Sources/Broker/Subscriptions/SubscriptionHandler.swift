@@ -189,6 +189,7 @@ final class SubscriptionHandler {
             }
             return
         }
+        if let refusal = authorizer.twinRefusal(channel.twin, of: name, .read, sessionIndex) { throw refusal }
         if channel.waitsForTopic, action == .read, context.find(name, &turn) == nil {
             let principal = context.sessions[sessionIndex].principal
             let expected = authorizer.expectedDefinition(of: name, for: principal)

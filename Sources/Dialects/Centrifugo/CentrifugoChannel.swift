@@ -126,6 +126,15 @@ struct CentrifugoChannel {
         return defaults
     }
 
+    /// Another topic that the client may mean by this name. See ``Command/Publish/twin``.
+    func twin(_ settings: CentrifugoSettings) -> TopicName? {
+        // Only plain channels share their names with ordinary topics. `a%23` is not a misspelling of the channel `a#`.
+        guard isPlain, !topic.text.hasSameBytes(as: name), let literal = TopicName(anySpelling: name),
+            (try? Self(Self.name(of: literal), settings))?.isPlain == true
+        else { return nil }
+        return literal
+    }
+
     func publish(
         _ data: CentrifugoData?, headers: [MessageHeader], isFromBackend: Bool, _ settings: CentrifugoSettings
     ) throws(CentrifugoError) -> Command.Publish {
@@ -135,12 +144,7 @@ struct CentrifugoChannel {
         publish.acceptsMemoryTopic = true
         publish.createsTopic = topicDefaults(isOwnedByUser: settings.usesRoles, isNamedByBackend: isFromBackend)
         publish.headers = headers
-        // Only plain channels share their names with ordinary topics. `a%23` is not a misspelling of the channel `a#`.
-        if isPlain, !topic.text.hasSameBytes(as: name), let literal = TopicName(anySpelling: name),
-            (try? Self(Self.name(of: literal), settings))?.isPlain == true
-        {
-            publish.twin = literal
-        }
+        if let twin = twin(settings) { publish.twin = twin }
         if topic.isShortened { publish.headers.append(MessageHeader(name: Self.nameHeader, value: Array(name.utf8))) }
         return publish
     }

@@ -102,6 +102,7 @@ struct CentrifugoSubscription {
             let info = CentrifugoInfo(connection: identity.info, channel: grant?.info)
             subscribe.presence = .member
             subscribe.channel.identity = MemberIdentity(user: user, state: info.json)
+            subscribe.channel.twin = channel.twin(identity.settings)
         }
         setup = Setup(subscribe, request, filter)
     }
