@@ -59,6 +59,31 @@ struct DelayLimitTests {
         #expect(deliver(after: .seconds(5)) == expected)
     }
 
+    @Test("closes consumers with overlapping filters, whoever publishes", arguments: [3, 4])
+    func overlappingFilters(count: Int) {
+        for number in 0..<1_000 { bench.create("a/\(number)") }
+        let filters = Array(["#", "+/+", "a/+", "a/#"].prefix(count))
+        for index: UInt32 in 0..<100 {
+            let client = bench.openConsumer(index, as: Principal(user: "eve", roles: ["user"]), name: "c\(index)")
+            bench.consume(filters, from: client)
+        }
+        bench.wait(.seconds(1))
+        subscribe(100..<110, as: "ada", to: "a/0")
+        for number in 0..<1_000 { bench.publish("a/\(number)", "1") }
+        let expected: [String] = count == 4 ? (0..<100).map { "\($0)" } : []
+        #expect(deliver(after: .seconds(5)) == expected)
+    }
+
+    @Test("does not let a publisher close another user's few connections with overlapping filters")
+    func fewOverlappingFilters() {
+        let client = bench.openConsumer(0, as: Principal(user: "ada", roles: ["user"]))
+        bench.consume(["#", "+", "t", "t/#"], from: client)
+        subscribe(1..<3, as: "eve")
+        let payload = String(repeating: "1", count: 1 << 17)
+        for _ in 0..<2_000 { bench.publish("t", payload) }
+        #expect(deliver(after: .seconds(60)).isEmpty)
+    }
+
     @Test("closes nothing before the limit")
     func shortDelay() {
         subscribe(0..<100, as: "bob")

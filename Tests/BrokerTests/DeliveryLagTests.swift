@@ -212,6 +212,29 @@ struct DeliveryLagTests {
     @Test("serves consumers from the log")
     func consumers() { expectPostponed((0..<20).map(openConsumer)) }
 
+    @Test("serves a user's consumers from the log if a burst is spread over many topics")
+    func spreadBurstToConsumers() {
+        for number in 0..<100 { bench.create("many/\(number)") }
+        let clients = (0..<20).map { (index: UInt32) -> ConnectionID in
+            let client = bench.openConsumer(index, as: eve, name: "c\(index)")
+            let subscription = ConsumerSubscription(.init(filter("many/+")), guarantee: .unacknowledged)
+            bench.send(.consumer(.subscribe([subscription])), from: client)
+            bench.replicateAll()
+            return client
+        }
+        bench.wait(.seconds(1))
+        for client in clients { _ = bench.lines(client) }
+        for number in 0..<1_500 { bench.publish("many/\(number % 100)", "\(number)") }
+        deliverBacklog()
+        let early = clients.map(received)
+        #expect(early.allSatisfy { $0.count < 200 })
+        for _ in 0..<100 {
+            bench.wait(.milliseconds(10))
+            bench.runUntilIdle()
+        }
+        #expect(zip(early, clients).allSatisfy { ($0 + received($1)).sorted() == Array(0..<1_500) })
+    }
+
     /// Creates the topics `a/0` and so on, and 20 clients with a filter that subscribe to them all.
     private func subscribeToTopics(count: Int) -> [ConnectionID] {
         for index in 0..<count { bench.create("a/\(index)") }

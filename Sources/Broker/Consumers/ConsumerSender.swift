@@ -293,22 +293,27 @@ final class ConsumerSender {
     }
 
     /// Offers a topic's latest message to the topic's consumers. Skips the consumers that are behind or lack read
-    /// permission. Returns the number of remaining consumers.
+    /// permission.
     ///
     /// - Parameter gap: the offsets that are missing before the message, including its own if the message is lost.
+    /// - Returns: the work of finding the consumers and of serving the remaining ones, as a number of checks
+    ///   (``DeliveryLag``). Also the sessions whose consumers must switch to the log because the loop is overloaded.
     func offerToConsumers(
         _ item: Sequenced, _ message: Message, after gap: Gap?, _ topic: TopicIndex, _ lag: DeliveryLag,
         _ turn: inout Turn
-    ) -> Int {
+    ) -> (checks: Int, postponed: Set<SessionIndex>) {
         let (name, partition) = (message.topic, item.record.partition(of: message))
         if !context.topics.withoutLiveConsumers.isEmpty, let conditions = context.topics.withoutLiveConsumers[name],
             conditions == ConsumerConditions(of: topic, consumers, context)
         {
-            return 0
+            return (0, [])
         }
+        let servedBefore = turn.servedReceivers
         let receivers = turn.countingSteps { consumers.receivers(ofMessageIn: name, steps: &$0) }
+        let searchChecks = turn.servedReceivers - servedBefore
         let postponed =
-            item.sequence < lag.overloadEnd ? postponedConsumers(among: receivers, item, topic, lag) : []
+            item.sequence < lag.overloadEnd
+            ? postponedSessions(of: receivers, searchChecks: searchChecks, item, topic, lag) : []
         // The node accepts deletions in any shortage, so windows must not collect the deleted rows.
         let isTooLarge =
             (message.formerPayload?.count ?? 0) > ConsumerLimits.smallBytes
@@ -332,7 +337,8 @@ final class ConsumerSender {
             guard admitMessage(in: name, to: consumer, &turn) else { continue }
             // Falling behind takes as much memory as the first delivery in a window.
             let lacksMemory = isTooLarge || (!context.allowsGrowth() && consumer.window.byteCount > 0)
-            let isPostponed = lacksMemory || (!postponed.isEmpty && postponed.contains(consumer.id))
+            let isPostponed =
+                lacksMemory || (!postponed.isEmpty && context.session(of: consumer).map(postponed.contains) == true)
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
             } else if isReadable, !isPostponed, consumer.window.room > 0 {
@@ -355,7 +361,7 @@ final class ConsumerSender {
             let conditions = ConsumerConditions(of: topic, consumers, context)
             context.topics.withoutLiveConsumers[name] = conditions
         }
-        return receivers.count - skippedCount
+        return (searchChecks + receivers.count - skippedCount, postponed)
     }
 
     /// Returns whether the node has memory for a consumer's position in a topic. If not, evicts the connection.
@@ -371,19 +377,28 @@ final class ConsumerSender {
         return false
     }
 
-    /// The consumers that must switch to the log.
-    private func postponedConsumers(
-        among receivers: [Consumer], _ item: Sequenced, _ topic: TopicIndex, _ lag: DeliveryLag
-    ) -> Set<ConsumerID> {
+    /// The sessions whose consumers must switch to the log.
+    private func postponedSessions(
+        of receivers: [Consumer], searchChecks: Int, _ item: Sequenced, _ topic: TopicIndex, _ lag: DeliveryLag
+    ) -> Set<SessionIndex> {
         let definition = context.topics[topic].definition
-        guard let postponement = lag.postponement(item.sequence, of: definition, checks: receivers.count) else {
-            return []
+        let (total, costly) = (searchChecks + receivers.count, context.settings.lag.costlyChecks)
+        let postponement = lag.postponement(item.sequence, of: definition, checks: total)
+        let knownUsers = lag.postponedUsers(in: definition)
+        guard total >= costly, postponement != nil || !knownUsers.isEmpty else { return [] }
+        var checks: [SessionIndex: Int] = [:]
+        for consumer in receivers where !consumer.reader.isBehind(in: definition.name) {
+            guard let sessionIndex = context.session(of: consumer), loader.mayRead(topic, consumer) else { continue }
+            checks[sessionIndex] = consumer.subscriptions.matching(definition.name).count
         }
-        let live = receivers.filter { !$0.reader.isBehind(in: definition.name) && loader.mayRead(topic, $0) }
-        let chosen = postponement.select(from: live.compactMap { context.session(of: $0) }, in: context.sessions) { _ in
-            1
+        let live = Array(checks.keys)
+        let chosen = postponement?.select(from: live, in: context.sessions) { checks[$0] ?? 0 } ?? []
+        // These users have proved costly in other topics of the same owner.
+        let known = live.filter { knownUsers.contains(context.sessions[$0].principal.user) }
+        let repeated = Postponement.users(withChecks: costly).select(from: known, in: context.sessions) {
+            checks[$0] ?? 0
         }
-        return Set(chosen.compactMap { consumers[context.sessions[$0].connection]?.id })
+        return Set(chosen + repeated)
     }
 
     /// Whether a consumer may keep a page from the log. Each consumer has its own copy of the messages in a page.

@@ -140,8 +140,10 @@ package final class Consumers {
         var (found, filters): ([Consumer], [ConsumerID: [TopicFilter]]) = ([], [:])
         for (filter, ids) in matches {
             for id in ids {
-                steps += 1
-                if filters[id] == nil, let consumer = all[id] { found.append(consumer) }
+                let isNew = filters[id] == nil
+                // A further match takes as long as a delivery. The caller counts the deliveries themselves.
+                steps += isNew ? 1 : DeliveryBacklog.searchStepsPerReceiver
+                if isNew, let consumer = all[id] { found.append(consumer) }
                 filters[id, default: []].append(filter)
             }
         }

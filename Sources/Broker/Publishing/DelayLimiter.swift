@@ -9,7 +9,26 @@ import Model
 /// The user must be both the publisher and most of the receivers. Otherwise, a publisher could get other users'
 /// subscribers disconnected, or a subscriber another user's publisher. A topic's record does not say who has changed
 /// it, so a user who may change another user's topics can still get that owner disconnected.
+///
+/// There is one exception: receivers with *overlapping* filters, which match the same topic many times. They multiply
+/// the work of every message, so they are disconnected whoever publishes.
 final class DelayLimiter {
+    /// Who is blamed for some work.
+    private enum Suspect: Hashable {
+        case user(String)
+        case overlappingFilters
+    }
+
+    private struct Receiver {
+        let session: SessionIndex
+        /// How many of the session's filters are matched against each message or change of the topic.
+        var filterCount = 1
+    }
+
+    /// A receiver's filters count as overlapping if at least this many match a topic.
+    private static let leastOverlap = 4
+    /// Fewer overlapping filters than this, in all receivers together, cannot be the cause of a long delay.
+    private static let leastTotalOverlap = 256
     /// A message that causes less work than this is not counted. The unit is the step of ``DeliveryLag``.
     static let leastSteps = 16
     /// The average work between two samples, in steps.
@@ -21,8 +40,8 @@ final class DelayLimiter {
     private var mark = (sequence: UInt64(0), time: MonotonicTime.zero)
     /// The work since the mark was set.
     private var totalSteps = 0
-    /// The part of `totalSteps` that each user has caused, according to the samples.
-    private var blame: [String: Int] = [:]
+    /// The part of `totalSteps` that each suspect has caused, according to the samples.
+    private var blame: [Suspect: Int] = [:]
     private var stepsSinceSample = 0
     private var sampleInterval = stepsPerSample
 
@@ -60,45 +79,63 @@ final class DelayLimiter {
         var chance = RandomSource(seed: UInt64(truncatingIfNeeded: now.nanoseconds) ^ sequence)
         sampleInterval = Int.random(in: 1...2 * Self.stepsPerSample, using: &chance)
         let sampled = exchange(&stepsSinceSample, with: 0)
-        // Anonymous clients share a name, but have nothing to do with each other. They are not listed by user.
-        guard context.sessions.count(of: user) > 0 else { return }
         var receivers = receivers(ofMessageIn: name, &turn)
         if isTopicChange { receivers += wildcardSubscribers(of: name, &turn) }
-        let own = receivers.filter { context.sessions[$0].principal.user == user }
-        guard 2 * own.count > receivers.count else { return }
-        let blamed = blame[user, default: 0] + sampled
-        blame[user] = blamed
-        guard now - mark.time >= limit, blamed >= context.settings.lag.steps, 2 * blamed > totalSteps else { return }
-        for sessionIndex in own.sorted() where !context.isEvicted(sessionIndex) {
-            context.counters[.delayingConnections] += 1
-            context.evict(context.sessions[sessionIndex].connection, because: .delay, &turn)
+        for (suspect, accused) in suspects(among: receivers, publisher: user) {
+            let blamed = blame[suspect, default: 0] + sampled
+            blame[suspect] = blamed
+            guard now - mark.time >= limit, blamed >= context.settings.lag.steps, 2 * blamed > totalSteps else {
+                continue
+            }
+            for sessionIndex in accused.map(\.session).sorted() where !context.isEvicted(sessionIndex) {
+                context.counters[.delayingConnections] += 1
+                context.evict(context.sessions[sessionIndex].connection, because: .delay, &turn)
+            }
         }
     }
 
+    /// The suspects whose receivers cause most of the work for a record, each with these receivers.
+    private func suspects(among receivers: [Receiver], publisher: String) -> [(Suspect, [Receiver])] {
+        func work(of receivers: [Receiver]) -> Int { receivers.reduce(0) { $0 + $1.filterCount } }
+        var suspects: [(Suspect, [Receiver])] = []
+        // Anonymous clients share a name, but have nothing to do with each other. They are not listed by user.
+        if context.sessions.count(of: publisher) > 0 {
+            let own = receivers.filter { context.sessions[$0.session].principal.user == publisher }
+            suspects.append((.user(publisher), own))
+        }
+        let overlapping = receivers.filter { $0.filterCount >= Self.leastOverlap }
+        if work(of: overlapping) >= Self.leastTotalOverlap { suspects.append((.overlappingFilters, overlapping)) }
+        let total = work(of: receivers)
+        return suspects.filter { 2 * work(of: $0.1) > total }
+    }
+
     /// The sessions that get a topic's messages live or through a consumer.
-    private func receivers(ofMessageIn name: TopicName, _ turn: inout Turn) -> [SessionIndex] {
+    private func receivers(ofMessageIn name: TopicName, _ turn: inout Turn) -> [Receiver] {
         let matching = turn.countingSteps { consumers.receivers(ofMessageIn: name, steps: &$0) }
         turn.countUpdates(matching.count)
-        let sessions = matching.compactMap { context.session(of: $0) }
-        guard let topic = context.topics.index(of: name) else { return sessions }
+        var receivers: [Receiver] = []
+        for consumer in matching {
+            guard let sessionIndex = context.session(of: consumer) else { continue }
+            receivers.append(Receiver(session: sessionIndex, filterCount: consumer.subscriptions.matching(name).count))
+        }
+        guard let topic = context.topics.index(of: name) else { return receivers }
         turn.countUpdates(context.topics[topic].followerCount)
         let followers = context.topics[topic].followers {
             context.sessions[ifOpen: $0]?.isClosed == false && context.sessions[$0].feeds[topic]?.reading == nil
         }
-        return followers + sessions
+        return followers.map { Receiver(session: $0) } + receivers
     }
 
-    /// The sessions whose wildcards match a name, even if the topic is deleted or they may not read it. A session is
-    /// listed once for each of these wildcards, because each one causes work.
-    private func wildcardSubscribers(of name: TopicName, _ turn: inout Turn) -> [SessionIndex] {
+    /// The sessions whose wildcards match a name, even if the topic is deleted or they may not read it.
+    private func wildcardSubscribers(of name: TopicName, _ turn: inout Turn) -> [Receiver] {
         let matches = turn.countingSteps { context.subscriptions.wildcards(matching: name, steps: &$0) }
-        var sessions: [SessionIndex] = []
+        var counts: [SessionIndex: Int] = [:]
         for (_, subscribers) in matches {
             for connection in subscribers {
                 turn.countUpdates(1)
-                if let sessionIndex = context.sessions.index(of: connection) { sessions.append(sessionIndex) }
+                if let sessionIndex = context.sessions.index(of: connection) { counts[sessionIndex, default: 0] += 1 }
             }
         }
-        return sessions
+        return counts.map { Receiver(session: $0.key, filterCount: $0.value) }
     }
 }

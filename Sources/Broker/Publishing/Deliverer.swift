@@ -211,7 +211,11 @@ final class Deliverer: RecordDeliverer {
         if let former = message.formerPayload { _ = context.hasMemory(former.count) }
         var checks = 0
         if consumers.hasFilters {
-            checks = consumerSender.offerToConsumers(item, message, after: reportedGap, topic, lag, &turn)
+            let offer = consumerSender.offerToConsumers(item, message, after: reportedGap, topic, lag, &turn)
+            checks = offer.checks
+            for sessionIndex in offer.postponed {
+                lag.postponed(context.sessions[sessionIndex].principal.user, in: context.topics[topic].definition)
+            }
         }
         if item.isLost { return 0 }
         let deliveredBefore = context.counters[.delivered]

@@ -129,7 +129,7 @@ package enum EvictionCause: Sendable {
     package var reason: String {
         switch self {
         case .memory: "the node is short of memory"
-        case .delay: "this user's messages to its own connections delay the node (limits.delivery-seconds)"
+        case .delay: "this user's own messages or overlapping wildcards delay the node (limits.delivery-seconds)"
         }
     }
 }
