@@ -3,6 +3,7 @@
 import contextlib
 import gzip
 import http.client
+import itertools
 import json
 import threading
 import urllib.error
@@ -40,6 +41,17 @@ def test_surplus_slashes_do_not_lead_to_another_topic_or_node(node, topic, start
         assert node.call("POST", f"{start}/{name}/messages", {"message": name, "ack": "stored"})[0] == 201
         assert [each["data"] for each in node.get(f"{path_of(name)}/messages")["data"]["messages"]] == [name]
     assert node.call("GET", f"{start}/{topic}?node=another")[0] == 421
+
+
+def test_a_byte_order_mark_does_not_lead_to_another_topic_or_row(node, topic):
+    names = [topic, f"\N{BYTE ORDER MARK}{topic}"]
+    for name in names:
+        assert node.call("POST", "/api/v1/topics", {"name": name, "kind": "table"})[0] == 201
+    for name, key in itertools.product(names, names):
+        assert node.call("POST", f"{path_of(name)}/messages", {"message": name + key, "key": key})[0] == 201
+    for name, key in itertools.product(names, names):
+        row = node.get(f"/api/v1/tables/{quote(name, safe='')}/{quote(key, safe='')}")
+        assert row["data"]["data"] == name + key
 
 
 def test_names_of_deleted_topics_are_forgotten(node, topic):

@@ -6,6 +6,7 @@ import HummingbirdCore
 import JSON
 import Model
 import NIOCore
+import WebSocket
 
 /// GraphQL over HTTP: `POST /graphql` accepts queries and mutations, `GET /graphql?query=…` only queries. Subscriptions
 /// use the WebSocket at `/graphql/ws`.
@@ -92,7 +93,7 @@ struct GraphQLEndpoint: Sendable {
     /// (URL Standard §5.1).
     private static func formItem(_ name: String, of request: Request) -> String? {
         for item in (request.uri.query ?? "").split(separator: "&") where item.hasPrefix(name + "=") {
-            return item.dropFirst(name.count + 1).replacing("+", with: "%20").removingPercentEncoding
+            return percentDecoded(item.dropFirst(name.count + 1).utf8, plusIsSpace: true)
         }
         return nil
     }

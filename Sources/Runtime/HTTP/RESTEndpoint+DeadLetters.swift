@@ -4,6 +4,7 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 import Model
+import WebSocket
 
 /// `POST /api/v1/dead-letters/{topic}`: republishes dead letters to their original topic. The caller needs two rights:
 /// reading the dead letters, and publishing to the original topic.
@@ -18,8 +19,8 @@ extension RESTEndpoint {
 
     func retryDeadLetters(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
-        let path = String(request.uri.path.dropFirst("/api/v1/dead-letters/".count))
-        guard let name = path.removingPercentEncoding,
+        let path = request.uri.path.dropFirst("/api/v1/dead-letters/".count)
+        guard let name = percentDecoded(path.utf8),
             let letters = try RequestReading.topicName(name).deadLetters
         else {
             throw Refusal.invalidMessage(

@@ -3,6 +3,7 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 import Model
+import WebSocket
 
 /// `/api/v1/schedules`: users can schedule an action only if they have the right to perform it themselves. Users can
 /// see and remove their own schedules; admins can see and remove all schedules.
@@ -175,7 +176,7 @@ extension RESTEndpoint {
     private func visibleSchedule(_ request: Request, _ context: RoostContext) async throws -> Schedule {
         // Authenticate first, because the lookup locks the ledger.
         _ = try principal(request).get()
-        let id = String(request.uri.path.dropFirst("/api/v1/schedules/".count)).removingPercentEncoding ?? ""
+        let id = percentDecoded(request.uri.path.dropFirst("/api/v1/schedules/".count).utf8) ?? ""
         let candidates = services.schedules().filter { $0.id == id }
         guard let found = try await visibleSchedules(among: candidates, request, context).first else {
             throw Refusal.scheduleUnknown(id)

@@ -4,6 +4,7 @@ import HummingbirdCore
 import JSON
 import Model
 import NIOCore
+import WebSocket
 
 /// The REST API. It translates each request into a broker command, runs the command on the connection's event loop, and
 /// writes the reply.
@@ -231,7 +232,7 @@ struct RESTEndpoint: Sendable {
         let path = request.uri.path.dropFirst("/api/v1/topics/".count)
         let hasMessages = path.hasSuffix("/messages")
         let encoded = hasMessages ? path.dropLast("/messages".count) : path
-        guard let text = encoded.removingPercentEncoding else {
+        guard let text = percentDecoded(encoded.utf8) else {
             throw Refusal.invalidMessage("the topic's name is not percent-encoded UTF-8")
         }
         let name = try RequestReading.topicName(text)
@@ -260,7 +261,7 @@ struct RESTEndpoint: Sendable {
     private func table(_ request: Request, _ context: RoostContext) async throws -> Response {
         let parts = request.uri.path.dropFirst("/api/v1/tables/".count).split(
             separator: "/", omittingEmptySubsequences: false)
-        let texts = parts.compactMap { String($0).removingPercentEncoding }
+        let texts = parts.compactMap { percentDecoded($0.utf8) }
         guard texts.count == parts.count, (1...2).contains(texts.count) else {
             throw Refusal.invalidMessage(
                 "give a table, or a table and a row's key, percent-encoded: a slash in either of them is %2F")
@@ -338,7 +339,7 @@ struct RESTEndpoint: Sendable {
     private func forget(_ request: Request, _ context: RoostContext) async throws -> Response {
         _ = try principal(request).get()
         let path = request.uri.path.dropFirst("/api/v1/cluster/members/".count)
-        guard let member = String(path).removingPercentEncoding, !member.isEmpty else {
+        guard let member = percentDecoded(path.utf8), !member.isEmpty else {
             throw Refusal.invalidMessage("the member's name is not percent-encoded UTF-8")
         }
         let isForced = try request.flag("force")

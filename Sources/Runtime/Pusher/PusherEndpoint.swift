@@ -4,6 +4,7 @@ import Foundation
 import Hummingbird
 import HummingbirdCore
 import Model
+import WebSocket
 
 /// Pusher's HTTP API, below `/apps/ID`.
 struct PusherEndpoint: Sendable {
@@ -75,7 +76,7 @@ struct PusherEndpoint: Sendable {
     }
 
     private static func decode(_ part: Substring) throws -> String {
-        guard part.utf8.count <= partLimit, let text = part.removingPercentEncoding else {
+        guard part.utf8.count <= partLimit, let text = percentDecoded(part.utf8) else {
             throw Refusal.invalidMessage(
                 "each part of the URL must be percent-encoded UTF-8 of at most \(partLimit) bytes")
         }

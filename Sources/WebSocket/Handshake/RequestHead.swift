@@ -121,7 +121,7 @@ package final class RequestHead: Equatable, Sendable {
     package var decodedPath: String? {
         var path = path
         let hasEscapes = path.withUTF8 { $0.contains(UInt8(ascii: "%")) }
-        return hasEscapes ? percentDecoded(path.utf8, plusIsSpace: false) : path
+        return hasEscapes ? percentDecoded(path.utf8) : path
     }
 
     /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. A parameter
@@ -167,8 +167,11 @@ package final class RequestHead: Equatable, Sendable {
 
 /// Percent-decodes a string (RFC 3986 §2.1). Returns `nil` if it is malformed or not UTF-8.
 ///
+/// Use this instead of Foundation's `removingPercentEncoding`, which drops a leading byte order mark (U+FEFF), and so
+/// turns one name into another.
+///
 /// - Parameter plusIsSpace: whether `+` is a space, as in HTML forms.
-func percentDecoded(_ text: some Sequence<UInt8>, plusIsSpace: Bool) -> String? {
+package func percentDecoded(_ text: some Sequence<UInt8>, plusIsSpace: Bool = false) -> String? {
     var decoded: [UInt8] = []
     var rest = text.makeIterator()
     while let first = rest.next() {
