@@ -1,5 +1,6 @@
 """A small node refuses new topics, table rows and messages before they fill its memory."""
 
+import base64
 import json
 import os
 import resource
@@ -14,6 +15,7 @@ from cluster import Cluster, eventually
 from crowd import evicted
 from live import Refused, live
 from mqtt import DISCONNECT, Client
+from test_costly_requests import ask_all
 from test_floods import frames, send_together
 from test_sql_workers import live_query, one_node, worker_of
 from tokens import PASSWORD, auth_flags, login_flags, token
@@ -324,6 +326,25 @@ def test_the_size_of_collected_responses_depends_on_the_memory(node):
     with closing(Wire(node, "/api/v1/stream", token=EVE)) as wire:
         send_together(wire, [{"type": "query", "id": "1", "payload": {"sql": "SELECT _value FROM eve"}}])
         assert "larger than 8 MiB" in json.dumps(next(frame for frame in frames(wire) if frame.get("id") == "1"))[:999]
+
+
+@pytest.mark.parametrize("node", [96 * MEBIBYTE], indirect=True)
+def test_a_confirmation_that_does_not_fit_in_memory_is_not_built(node):
+    """RustyDB joins the replies to all wildcards. Each of them would fit."""
+    with closing(Wire(node, token=EVE)) as wire:
+        names = [f"{number % 100}/{number}".ljust(255, '"') for number in range(17_000)]
+        ask_all(wire, "create-topic", [{"topicName": name} for name in names])
+    now = (int(time.time() * 1_000) << 16).to_bytes(8, "big")
+    since = {f"{base64.urlsafe_b64encode(os.urandom(8) + now).decode()[:22]}.1": 2**53 - 2 for _ in range(16)}
+    wildcards = [f"{number}/#" for number in range(100)]
+    with closing(Wire(node, "/api/v1/stream", token=EVE)) as wire:
+        send_together(wire, [{"type": "subscribe", "id": 1, "payload": {"topics": wildcards[:5], "since": since}}])
+        assert len(next(frames(wire))["payload"]["cursor"]) == 850
+        assert evicted(node) == 0
+        sent = node.metric("roost_bytes_sent_total")
+        send_together(wire, [{"type": "subscribe", "id": 2, "payload": {"topics": wildcards, "since": since}}])
+        eventually("the connection is closed", lambda: evicted(node) == 1)
+    assert node.metric("roost_bytes_sent_total") - sent < MEBIBYTE
 
 
 def test_the_number_of_pusher_channels_depends_on_the_memory(tmp_path):

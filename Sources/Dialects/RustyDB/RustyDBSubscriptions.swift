@@ -22,22 +22,30 @@ struct RustyDBSubscriptions {
         var cursors: [(topic: TopicName, cursor: Cursor)] = []
         /// The index of each topic in `cursors`.
         var indexes: [TopicName: Int] = [:]
+        /// The approximate size of `cursors` in memory or in the confirmation, whichever is larger.
+        var cursorBytes = 0
 
         /// Adds start cursors. If a topic already has one, the new cursor replaces it.
         mutating func add(_ newCursors: [(topic: TopicName, cursor: Cursor)]) {
             for entry in newCursors {
                 if let index = indexes[entry.topic] {
+                    cursorBytes -= Self.size(of: cursors[index])
                     cursors[index] = entry
                 } else {
                     indexes[entry.topic] = cursors.count
                     cursors.append(entry)
                 }
+                cursorBytes += Self.size(of: entry)
             }
+        }
+
+        private static func size(of entry: (topic: TopicName, cursor: Cursor)) -> Int {
+            max(256, listedSize(of: entry.topic, entry.cursor))
         }
     }
 
     /// The approximate memory of the subscriptions, in bytes.
-    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.topicBytes + $1.cursors.count * 256 } }
+    var heldBytes: Int { subscriptions.values.reduce(0) { $0 + $1.topicBytes + $1.cursorBytes } }
 
     subscript(branch: BranchID) -> Subscription? { subscriptions[branch] }
 
@@ -70,6 +78,7 @@ struct RustyDBSubscriptions {
         subscriptions[branch]?.add(cursors)
         guard subscriptions[branch]?.waiting == 0 else { return nil }
         subscriptions[branch]?.indexes = [:]
+        subscriptions[branch]?.cursorBytes = 0
         defer { subscriptions[branch]?.cursors = [] }
         return subscriptions[branch]
     }

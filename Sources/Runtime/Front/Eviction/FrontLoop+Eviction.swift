@@ -3,6 +3,7 @@ import Dialects
 import Model
 import NIOCore
 import NIOSSL
+import Synchronization
 import WebSocket
 
 /// Something that the ``MemoryGuard`` can end to free memory.
@@ -43,6 +44,8 @@ extension FrontLoop {
     private static let largeResponseBytes = 1 << 20
     /// Building and framing a response briefly takes about this many times its size.
     private static let copiesPerResponse = 3
+    /// The memory that all event loops have reserved for the confirmations that they are encoding, in bytes.
+    private static let confirmationBytes = Atomic<Int>(0)
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
@@ -189,6 +192,7 @@ extension FrontLoop {
     /// The ``HeapMeter`` does not see this memory, because other threads allocate pages and presence lists.
     @inline(__always)
     func checkingMemory(for reply: Reply, to client: ClientConnection, _ send: () -> Void) {
+        if case .subscribed(_, let cursors, _, _) = reply { return reservingMemory(for: cursors, to: client, send) }
         let byteCount = reply.resultBytes
         guard byteCount >= Self.smallDeliveryBytes, isAboveMemoryLimit(afterBuffering: byteCount) || mustAvoidCopies()
         else { return send() }
@@ -203,6 +207,24 @@ extension FrontLoop {
         send()
         guard isCritical, client.stage == .open else { return }
         if client.dialect.heldBytes - heldBefore >= Self.smallDeliveryBytes { evictSoon(connection) }
+    }
+
+    /// Calls `send`, which confirms a subscription. Evicts the client instead if the confirmation does not fit in memory.
+    ///
+    /// A confirmation lists all matching topics, so it has no size limit. It can also include what the protocol has
+    /// kept from earlier replies. Its memory is reserved, because all loops could otherwise claim the same free memory.
+    private func reservingMemory(
+        for cursors: [(topic: TopicName, cursor: Cursor)], to client: ClientConnection, _ send: () -> Void
+    ) {
+        guard client.stage == .open, let connection = client.connection else { return send() }
+        let size = cursors.reduce(client.dialect.heldBytes) { $0 + listedSize(of: $1.topic, $1.cursor) }
+        guard size >= Self.largeResponseBytes else { return send() }
+        guard !client.isEvicted else { return }
+        // GraphQL wraps the encoded list, which takes one more copy.
+        let needed = (Self.copiesPerResponse + 1) * size
+        let reserved = Self.confirmationBytes.add(needed, ordering: .relaxed).newValue
+        defer { Self.confirmationBytes.subtract(needed, ordering: .relaxed) }
+        if hasMemory(for: reserved) { send() } else { evictSoon(connection) }
     }
 
     /// Replaces the result of a read with a refusal if the node has no memory for it. An HTTP call keeps all its
