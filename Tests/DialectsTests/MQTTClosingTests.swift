@@ -5,12 +5,14 @@ import Testing
 
 @Suite("An MQTT connection that closes with unanswered packets")
 struct MQTTClosingTests {
-    /// A connected MQTT 3.1.1 client.
-    private func connected() -> MQTTConversation {
+    /// A connected client, by default of MQTT 3.1.1.
+    private func connected(
+        with connect: [UInt8] = [0x10, 13, 0, 4, 0x4D, 0x51, 0x54, 0x54, 4, 2, 0, 0, 0, 1, 0x70]
+    ) -> MQTTConversation {
         let conversation = MQTTConversation(ConversationContext(node: "a", cluster: "c") { time.wall })
         let principal = Principal(user: "ann", roles: [])
         _ = conversation.steps(for: .opened(session: "s", principal, authenticateWithin: nil), on: nil)
-        _ = conversation.steps(forBinary: [0x10, 13, 0, 4, 0x4D, 0x51, 0x54, 0x54, 4, 2, 0, 0, 0, 1, 0x70])
+        _ = conversation.steps(forBinary: connect)
         let consumer = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
         _ = conversation.steps(for: .consumer(.opened(consumer)), to: RequestReference(id: nil, method: "connect"))
         return conversation
@@ -27,6 +29,19 @@ struct MQTTClosingTests {
             if case .subscribe = $0.command { true } else { false }
         }
         #expect(subscriptions.count == expected)
+    }
+
+    @Test("counts a topic alias like its name, in each turn and at the end")
+    func aliases() {
+        let conversation = connected(with: [0x10, 14, 0, 4, 0x4D, 0x51, 0x54, 0x54, 5, 2, 0, 0, 0, 0, 1, 0x70])
+        let (name, alias) = ([UInt8](repeating: 0x61, count: 1_024), [3, 0x23, 0, 1] as [UInt8])
+        let header: [UInt8] = [0x30, 0x86, 8, 4, 0]
+        _ = conversation.steps(forBinary: header + name + alias)
+        let packet: [UInt8] = [0x30, 6, 0, 0] + alias
+        let steps = conversation.steps(forBinary: Array(repeatElement(packet, count: 10_000).joined())) ?? []
+        #expect(steps.count { if case .request = $0 { true } else { false } } == 64)
+        let last = conversation.finalRequests().count { if case .publish = $0.command { true } else { false } }
+        #expect(last == 1_024)
     }
 
     @Test("counts the memory of QoS 2 messages that await PUBREL")

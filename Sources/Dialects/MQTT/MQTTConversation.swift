@@ -20,10 +20,13 @@ package final class MQTTConversation: Dialect {
     /// single WebSocket message can contain a huge number of packets.
     private static let packetsPerTurn = 16_384
     /// The same limit in bytes. The first packet of a turn does not count, because most of it may have arrived earlier.
+    /// A topic alias counts like its name, because each message can need its own copy.
     private static let bytesPerTurn = 65_536
     /// When a connection closes, the node processes at most this many topic filters from buffered SUBSCRIBE and
     /// UNSUBSCRIBE packets. This bounds the burst of work for the broker: a single packet can carry a thousand filters.
     private static let filtersAtClose = 2_048
+    /// The same limit for the topic names that the aliases of buffered packets stand for: 1 MiB.
+    private static let aliasedBytesAtClose = 1 << 20
 
     private let node: ConversationContext.Node
     private let clock: @Sendable () -> WallTime
@@ -166,11 +169,13 @@ package final class MQTTConversation: Dialect {
                 try accept(handshake, unopened, &turn)
             }
             // Limit the work: handle at most `packetsPerTurn` of the buffered packets, with at most `filtersAtClose`
-            // topic filters in total. MQTT allows the node to drop the other packets, because they were never
-            // acknowledged.
+            // topic filters and `aliasedBytesAtClose` in total. MQTT allows the node to drop the other packets, because
+            // they were never acknowledged.
             var filterCount = 0
             for _ in 0..<Self.packetsPerTurn {
-                guard case .connected = stage, let packet = try decoder.next() else { break }
+                guard case .connected = stage, turn.aliasedBytes < Self.aliasedBytesAtClose,
+                    let packet = try decoder.next()
+                else { break }
                 let earlierFilters = filterCount
                 if case .subscribe(_, let wanted) = packet { filterCount += wanted.count }
                 if case .unsubscribe(_, let filters) = packet { filterCount += filters.count }
@@ -204,7 +209,8 @@ package final class MQTTConversation: Dialect {
                 if case .disconnect = packet { return turn.steps + [.close(code: 1000, reason: "DISCONNECT")] }
                 handled += 1
                 if handled == 1 { backlogAfterFirst = decoder.backlog }
-                isTurnOver = handled == Self.packetsPerTurn || backlogAfterFirst - decoder.backlog >= Self.bytesPerTurn
+                let bytes = backlogAfterFirst - decoder.backlog + turn.aliasedBytes
+                isTurnOver = handled == Self.packetsPerTurn || bytes >= Self.bytesPerTurn
             }
         } catch {
             session?.close(keepsWill: true, &turn)

@@ -74,7 +74,9 @@ struct MQTTPublisher {
         throws(MQTTFailure)
     {
         var packet = packet
+        let sentNameBytes = packet.topic.utf8.count
         let topic = try resolveAlias(in: &packet)
+        turn.aliasedBytes += packet.topic.utf8.count - sentNameBytes
         let number = packet.qos == .atMostOnce ? nil : firstNumber &+ UInt32(answers.count)
         var messageID: String?
         if packet.qos == .exactlyOnce {

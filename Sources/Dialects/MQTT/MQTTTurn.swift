@@ -6,6 +6,8 @@ struct MQTTTurn {
     private var packets: [UInt8] = []
     private var controls: [DialectStep] = []
     private(set) var requests: [Request] = []
+    /// The total size of the topic names that aliases in this turn's packets stand for, in bytes.
+    var aliasedBytes = 0
 
     /// Why a request was sent to the broker. The value is stored in `RequestReference.method`, which comes back with
     /// the reply.

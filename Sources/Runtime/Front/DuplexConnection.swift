@@ -56,6 +56,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     /// How long the node pauses decoding a client's input after many messages that give the broker no work, such as
     /// pings (``NoOpMessages``).
     private static let restTime = TimeAmount.milliseconds(2)
+    /// The approximate memory of a decoded message without its payload and headers, in bytes.
+    private static let decodedMessageBytes = 256
     /// How much time the ``InputScheduler`` has recently spent on this connection.
     var usage = RecentUsage()
 
@@ -77,13 +79,24 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     }
 
     /// Called after the socket has closed. Submits any requests left in the protocol adapter.
+    ///
+    /// Decoded messages take far more memory than the buffered input did. So they are dropped if they do not fit, or if
+    /// the connection is being evicted. None of them has been acknowledged.
     private func submitFinalRequests() {
         guard let connection, stage != .closed else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
         for request in dialect.finalRequests() { append(request, of: connection, to: &requests) }
+        var bytes = 0
+        for case .publish(let publish) in requests.lazy.map(\.request.command) {
+            bytes += Self.decodedMessageBytes + publish.payload.count + publish.headers.memorySize
+        }
+        if bytes > 0, isEvicted || !loop.hasMemory(for: bytes) {
+            requests.removeAll { if case .publish = $0.request.command { true } else { false } }
+        }
         guard !requests.isEmpty else { return }
         stage = .ending
         execute(requests, arrival: nil, mayPostpone: true)
+        input.setContentBytes(bytes)
     }
 
     override var heldBytes: Int { super.heldBytes + input.heldBytes }
