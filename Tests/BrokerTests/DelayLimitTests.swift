@@ -59,7 +59,7 @@ struct DelayLimitTests {
         #expect(deliver(after: .seconds(5)) == expected)
     }
 
-    @Test("closes consumers with overlapping filters, whoever publishes", arguments: [3, 4])
+    @Test("closes the consumers of a user with many overlapping filters, whoever publishes", arguments: [3, 4])
     func overlappingFilters(count: Int) {
         for number in 0..<1_000 { bench.create("a/\(number)") }
         let filters = Array(["#", "+/+", "a/+", "a/#"].prefix(count))
@@ -67,6 +67,7 @@ struct DelayLimitTests {
             let client = bench.openConsumer(index, as: Principal(user: "eve", roles: ["user"]), name: "c\(index)")
             bench.consume(filters, from: client)
         }
+        bench.consume(filters, from: bench.openConsumer(200, as: Principal(user: "ada", roles: ["user"])))
         bench.wait(.seconds(1))
         subscribe(100..<110, as: "ada", to: "a/0")
         for number in 0..<1_000 { bench.publish("a/\(number)", "1") }

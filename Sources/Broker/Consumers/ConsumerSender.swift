@@ -388,7 +388,10 @@ final class ConsumerSender {
         guard total >= costly, postponement != nil || !knownUsers.isEmpty else { return [] }
         var checks: [SessionIndex: Int] = [:]
         for consumer in receivers where !consumer.reader.isBehind(in: definition.name) {
-            guard let sessionIndex = context.session(of: consumer), loader.mayRead(topic, consumer) else { continue }
+            guard let sessionIndex = context.session(of: consumer),
+                postponement != nil || knownUsers.contains(context.sessions[sessionIndex].principal.user),
+                loader.mayRead(topic, consumer)
+            else { continue }
             checks[sessionIndex] = consumer.subscriptions.matching(definition.name).count
         }
         let live = Array(checks.keys)

@@ -27,7 +27,7 @@ final class DelayLimiter {
 
     /// A receiver's filters count as overlapping if at least this many match a topic.
     private static let leastOverlap = 4
-    /// Fewer overlapping filters than this, in all receivers together, cannot be the cause of a long delay.
+    /// A user with fewer overlapping filters than this cannot be the cause of a long delay.
     private static let leastTotalOverlap = 256
     /// A message that causes less work than this is not counted. The unit is the step of ``DeliveryLag``.
     static let leastSteps = 16
@@ -104,7 +104,9 @@ final class DelayLimiter {
             suspects.append((.user(publisher), own))
         }
         let overlapping = receivers.filter { $0.filterCount >= Self.leastOverlap }
-        if work(of: overlapping) >= Self.leastTotalOverlap { suspects.append((.overlappingFilters, overlapping)) }
+        let ofUsers = Dictionary(grouping: overlapping) { context.sessions[$0.session].principal.user }
+        let costly = ofUsers.values.filter { work(of: $0) >= Self.leastTotalOverlap }
+        suspects.append((.overlappingFilters, Array(costly.joined())))
         let total = work(of: receivers)
         return suspects.filter { 2 * work(of: $0.1) > total }
     }
