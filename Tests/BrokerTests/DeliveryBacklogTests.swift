@@ -94,8 +94,9 @@ struct DeliveryBacklogTests {
         #expect(submit([publish], from: bystander) == 1)
     }
 
-    @Test("lets no message overtake the creation of its private twin")
-    func newTwin() {
+    @Test("lets no request overtake the creation of its private twin", arguments: [false, true])
+    func newTwin(subscribes: Bool) {
+        let arrival = bench.shard.markArrival()
         submit(burst, from: publisher)
         let creation = TopicCreation(
             name: topic("twin"), kind: .stream, durability: .disk, owner: "alice", groups: [],
@@ -103,9 +104,12 @@ struct DeliveryBacklogTests {
         _ = bench.ledger.createTopic(creation)
         var publish = Command.Publish(topic: topic("quiet"), payload: [49])
         publish.twin = topic("twin")
-        #expect(submit([.publish(publish)], from: bystander) == 0)
+        var subscribe = Command.Subscribe(filters: [filter("quiet")])
+        subscribe.channel.twin = topic("twin")
+        let command: Command = subscribes ? .subscribe(subscribe) : .publish(publish)
+        #expect(submit([command], from: bystander, arrival: arrival) == 0)
         finish()
-        #expect(submit([.publish(publish)], from: bystander) == 1)
+        #expect(submit([command], from: bystander) == 1)
         #expect(bench.lines(bystander).last?.hasPrefix("refused INVALID_MESSAGE") == true)
     }
 

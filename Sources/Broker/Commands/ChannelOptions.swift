@@ -11,7 +11,8 @@ package struct ChannelOptions: Sendable {
     package var grant: TopicRights = []
     /// The name and state that other clients see for this subscriber in presence; nil to show the session's user.
     package var identity: MemberIdentity?
-    /// Another topic in which the client may mean to show its ``identity``. See ``Command/Publish/twin``.
+    /// Another topic that the client may have meant (``Command/Publish/twin``). The subscription is refused if that
+    /// topic is private or a table.
     package var twin: TopicName?
     package var occupancy: OccupancyOptions = []
 
