@@ -74,6 +74,10 @@ package protocol Dialect: AnyObject {
     /// reads it before each delivery, so it must take constant time. Default: 0.
     var deliveryStateBytes: Int { get }
 
+    /// The approximate size in bytes of the list of topics that the handler will encode for the reply to a
+    /// subscription. The node checks that it has the memory before it passes on the reply. Default: 0.
+    func confirmationSize(listing cursors: [(topic: TopicName, cursor: Cursor)], for reference: RequestReference) -> Int
+
     /// Whether the handler has buffered client input that it has not translated yet. MQTT does this with the packets
     /// that follow CONNECT, until the client's session is open. Default: false.
     var hasBufferedInput: Bool { get }
@@ -200,6 +204,10 @@ extension Dialect {
     package func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]? { nil }
 
     package func finalRequests() -> [Request] { [] }
+
+    package func confirmationSize(
+        listing cursors: [(topic: TopicName, cursor: Cursor)], for reference: RequestReference
+    ) -> Int { 0 }
 
     package func ends(after reply: Reply, to reference: RequestReference) -> Bool { false }
 

@@ -54,6 +54,12 @@ package final class GraphQLConversation: Dialect {
 
     package var heldBytes: Int { operations.values.reduce(0) { $0 + $1.heldBytes } }
 
+    package func confirmationSize(
+        listing cursors: [(topic: TopicName, cursor: Cursor)], for reference: RequestReference
+    ) -> Int {
+        reference.batch.flatMap { operations[$0] }?.wantsNotices == true ? listedSize(of: cursors) : 0
+    }
+
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     /// The filter for messages from unauthenticated clients. It allows every message type of the subprotocol.

@@ -58,6 +58,12 @@ package final class LiveConversation: TranslatingDialect {
 
     package var heldBytes: Int { batches.heldBytes }
 
+    package func confirmationSize(
+        listing cursors: [(topic: TopicName, cursor: Cursor)], for reference: RequestReference
+    ) -> Int {
+        listedSize(of: cursors)
+    }
+
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     private static let gate = AuthenticationGate(key: "method", allowed: ["auth", "ping"])

@@ -47,6 +47,16 @@ package final class RustyDBConversation: Dialect {
 
     package var heldBytes: Int { queries.bufferedBytes + subscriptions.heldBytes }
 
+    package func confirmationSize(
+        listing cursors: [(topic: TopicName, cursor: Cursor)], for reference: RequestReference
+    ) -> Int {
+        // One confirmation lists the topics of all the subscription's filters.
+        guard let number = reference.batch, let subscription = subscriptions[BranchID(rawValue: number)],
+            subscription.waiting == 1
+        else { return 0 }
+        return subscription.cursorBytes + listedSize(of: cursors)
+    }
+
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
     private static let gate = AuthenticationGate(key: "type", allowed: ["auth", "ping"])

@@ -114,8 +114,9 @@ extension FrontLoop {
         switch sessions.owner(of: connection) {
         case .client(let client):
             if case .authenticated = reply { updateBranches(of: connection) }
-            checkingMemory(for: reply, to: client) { client.reply(reply, to: reference) }
-        case .branch(let client, _): checkingMemory(for: reply, to: client) { client.reply(reply, to: reference) }
+            checkingMemory(for: reply, to: reference, of: client) { client.reply(reply, to: reference) }
+        case .branch(let client, _):
+            checkingMemory(for: reply, to: reference, of: client) { client.reply(reply, to: reference) }
         case .httpCall(let call):
             if call.record(limiting(reply, for: call), to: reference) {
                 call.sendReplies()

@@ -191,8 +191,13 @@ extension FrontLoop {
     ///
     /// The ``HeapMeter`` does not see this memory, because other threads allocate pages and presence lists.
     @inline(__always)
-    func checkingMemory(for reply: Reply, to client: ClientConnection, _ send: () -> Void) {
-        if case .subscribed(_, let cursors, _, _) = reply { return reservingMemory(for: cursors, to: client, send) }
+    func checkingMemory(
+        for reply: Reply, to reference: RequestReference, of client: ClientConnection, _ send: () -> Void
+    ) {
+        if case .subscribed(_, let cursors, _, _) = reply {
+            let size = client.dialect.confirmationSize(listing: cursors, for: reference)
+            return reservingMemory(forConfirmationOf: size, to: client, send)
+        }
         let byteCount = reply.resultBytes
         guard byteCount >= Self.smallDeliveryBytes, isAboveMemoryLimit(afterBuffering: byteCount) || mustAvoidCopies()
         else { return send() }
@@ -209,22 +214,27 @@ extension FrontLoop {
         if client.dialect.heldBytes - heldBefore >= Self.smallDeliveryBytes { evictSoon(connection) }
     }
 
-    /// Calls `send`, which confirms a subscription. Evicts the client instead if the confirmation does not fit in memory.
+    /// Calls `send`, which encodes the confirmation of a subscription. Evicts the client instead if the confirmation
+    /// does not fit in memory.
     ///
-    /// A confirmation lists all matching topics, so it has no size limit. It can also include what the protocol has
-    /// kept from earlier replies. Its memory is reserved, because all loops could otherwise claim the same free memory.
-    private func reservingMemory(
-        for cursors: [(topic: TopicName, cursor: Cursor)], to client: ClientConnection, _ send: () -> Void
-    ) {
-        guard client.stage == .open, let connection = client.connection else { return send() }
-        let size = cursors.reduce(client.dialect.heldBytes) { $0 + listedSize(of: $1.topic, $1.cursor) }
-        guard size >= Self.largeResponseBytes else { return send() }
+    /// A confirmation lists all matching topics, so it has no size limit. Its memory is reserved, because all loops
+    /// could otherwise claim the same free memory.
+    private func reservingMemory(forConfirmationOf size: Int, to client: ClientConnection, _ send: () -> Void) {
+        guard size >= Self.largeResponseBytes, client.stage == .open, let connection = client.connection else {
+            return send()
+        }
         guard !client.isEvicted else { return }
         // GraphQL wraps the encoded list, which takes one more copy.
         let needed = (Self.copiesPerResponse + 1) * size
-        let reserved = Self.confirmationBytes.add(needed, ordering: .relaxed).newValue
-        defer { Self.confirmationBytes.subtract(needed, ordering: .relaxed) }
-        if hasMemory(for: reserved) { send() } else { evictSoon(connection) }
+        var reserved: Int
+        repeat {
+            reserved = Self.confirmationBytes.load(ordering: .relaxed)
+            guard hasMemory(for: reserved + needed) else { return evictSoon(connection) }
+        } while !Self.confirmationBytes.compareExchange(
+            expected: reserved, desired: reserved + needed, ordering: .relaxed
+        ).exchanged
+        send()
+        Self.confirmationBytes.subtract(needed, ordering: .relaxed)
     }
 
     /// Replaces the result of a read with a refusal if the node has no memory for it. An HTTP call keeps all its
