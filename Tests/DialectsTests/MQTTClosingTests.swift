@@ -5,6 +5,8 @@ import Testing
 
 @Suite("An MQTT connection that closes with unanswered packets")
 struct MQTTClosingTests {
+    private static let version5: [UInt8] = [0x10, 14, 0, 4, 0x4D, 0x51, 0x54, 0x54, 5, 2, 0, 0, 0, 0, 1, 0x70]
+
     /// A connected client, by default of MQTT 3.1.1.
     private func connected(
         with connect: [UInt8] = [0x10, 13, 0, 4, 0x4D, 0x51, 0x54, 0x54, 4, 2, 0, 0, 0, 1, 0x70]
@@ -33,15 +35,32 @@ struct MQTTClosingTests {
 
     @Test("counts a topic alias like its name, in each turn and at the end")
     func aliases() {
-        let conversation = connected(with: [0x10, 14, 0, 4, 0x4D, 0x51, 0x54, 0x54, 5, 2, 0, 0, 0, 0, 1, 0x70])
+        let conversation = connected(with: Self.version5)
         let (name, alias) = ([UInt8](repeating: 0x61, count: 1_024), [3, 0x23, 0, 1] as [UInt8])
         let header: [UInt8] = [0x30, 0x86, 8, 4, 0]
         _ = conversation.steps(forBinary: header + name + alias)
         let packet: [UInt8] = [0x30, 6, 0, 0] + alias
-        let steps = conversation.steps(forBinary: Array(repeatElement(packet, count: 10_000).joined())) ?? []
+        let disconnect: [UInt8] = [0xE0, 0]
+        let packets = Array(repeatElement(packet, count: 10_000).joined())
+        let steps = conversation.steps(forBinary: packets + disconnect) ?? []
         #expect(steps.count { if case .request = $0 { true } else { false } } == 64)
-        let last = conversation.finalRequests().count { if case .publish = $0.command { true } else { false } }
-        #expect(last == 1_024)
+        let last = conversation.finalRequests()
+        #expect(last.count { if case .publish = $0.command { true } else { false } } == 1_024)
+        #expect(last.contains { if case .consumer(.close(_, keepsWill: false)) = $0.command { true } else { false } })
+    }
+
+    @Test("limits the properties that it decodes, but not the payloads", arguments: [(true, 131), (false, 800)])
+    func properties(hasProperties: Bool, expected: Int) {
+        let conversation = connected(with: Self.version5)
+        // The other packets wait for the answer to this SUBSCRIBE.
+        _ = conversation.steps(forBinary: [0x82, 7, 0, 1, 0, 0, 1, 0x61, 0])
+        let property: [UInt8] = [0x26, 0, 1, 0x61, 0, 2, 0x62, 0x62]
+        let content = Array(repeatElement(property, count: 1_000).joined())
+        let header: [UInt8] =
+            hasProperties ? [0x30, 0xC5, 0x3E, 0, 1, 0x61, 0xC0, 0x3E] : [0x30, 0xC4, 0x3E, 0, 1, 0x61, 0]
+        for _ in 0..<800 { _ = conversation.steps(forBinary: header + content) }
+        let count = conversation.finalRequests().count { if case .publish = $0.command { true } else { false } }
+        #expect(count == expected)
     }
 
     @Test("counts the memory of QoS 2 messages that await PUBREL")

@@ -61,7 +61,8 @@ extension Command {
         /// the message.
         package var headers: [MessageHeader] {
             get { fields.value.headers }
-            set { fields.value.headers = newValue }
+            // With a setter, each `append` would copy the array.
+            _modify { yield &fields.value.headers }
         }
 
         /// The id of a session that must not receive the message, whichever node it is on. The session can still get

@@ -25,8 +25,11 @@ package final class MQTTConversation: Dialect {
     /// When a connection closes, the node processes at most this many topic filters from buffered SUBSCRIBE and
     /// UNSUBSCRIBE packets. This bounds the burst of work for the broker: a single packet can carry a thousand filters.
     private static let filtersAtClose = 2_048
-    /// The same limit for the topic names that the aliases of buffered packets stand for: 1 MiB.
+    /// When a connection closes, the node expands at most 1 MiB of topic aliases. It skips further messages.
     private static let aliasedBytesAtClose = 1 << 20
+    /// When a connection closes, the node decodes at most 1 MiB of packets, not counting their payloads. Names and
+    /// properties are much slower to process than payloads.
+    private static let overheadBytesAtClose = 1 << 20
 
     private let node: ConversationContext.Node
     private let clock: @Sendable () -> WallTime
@@ -168,14 +171,18 @@ package final class MQTTConversation: Dialect {
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // Limit the work: handle at most `packetsPerTurn` of the buffered packets, with at most `filtersAtClose`
-            // topic filters and `aliasedBytesAtClose` in total. MQTT allows the node to drop the other packets, because
+            // All this runs in one step, so limit the work. MQTT allows the node to drop the other packets, because
             // they were never acknowledged.
-            var filterCount = 0
+            let backlog = decoder.backlog
+            var (filterCount, payloadBytes) = (0, 0)
             for _ in 0..<Self.packetsPerTurn {
-                guard case .connected = stage, turn.aliasedBytes < Self.aliasedBytesAtClose,
+                guard case .connected = stage, backlog - decoder.backlog - payloadBytes < Self.overheadBytesAtClose,
                     let packet = try decoder.next()
                 else { break }
+                if case .publish(let publish) = packet {
+                    payloadBytes += publish.payload.count
+                    if turn.aliasedBytes >= Self.aliasedBytesAtClose { continue }
+                }
                 let earlierFilters = filterCount
                 if case .subscribe(_, let wanted) = packet { filterCount += wanted.count }
                 if case .unsubscribe(_, let filters) = packet { filterCount += filters.count }

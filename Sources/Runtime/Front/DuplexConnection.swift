@@ -58,6 +58,8 @@ class DuplexConnection: ClientConnection, ScheduledInput {
     private static let restTime = TimeAmount.milliseconds(2)
     /// The approximate memory of a decoded message without its payload and headers, in bytes.
     private static let decodedMessageBytes = 256
+    /// The last messages of a closed connection are kept in any shortage if they take at most this many bytes.
+    private static let smallFinalBytes = 4_096
     /// How much time the ``InputScheduler`` has recently spent on this connection.
     var usage = RecentUsage()
 
@@ -90,8 +92,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         for case .publish(let publish) in requests.lazy.map(\.request.command) {
             bytes += Self.decodedMessageBytes + publish.payload.count + publish.headers.memorySize
         }
-        if bytes > 0, isEvicted || !loop.hasMemory(for: bytes) {
+        if bytes > Self.smallFinalBytes, isEvicted || !loop.hasMemory(for: bytes) {
             requests.removeAll { if case .publish = $0.request.command { true } else { false } }
+            bytes = 0
         }
         guard !requests.isEmpty else { return }
         stage = .ending
