@@ -142,6 +142,9 @@ package protocol Dialect: AnyObject {
     /// Returns a binary message to send just before the node closes the connection; nil for none.
     func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]?
 
+    /// Drops the input that the handler has buffered (``hasBufferedInput``).
+    func discardBufferedInput()
+
     /// Returns the requests that must still run after the connection has closed. They get no replies. Any later
     /// call must return no requests.
     func finalRequests() -> [Request]
@@ -202,6 +205,8 @@ extension Dialect {
     package func isRevocation(_ request: Request) -> Bool { false }
 
     package func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]? { nil }
+
+    package func discardBufferedInput() {}
 
     package func finalRequests() -> [Request] { [] }
 

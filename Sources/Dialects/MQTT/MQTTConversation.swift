@@ -160,6 +160,8 @@ package final class MQTTConversation: Dialect {
         return packet(for: MQTTFailure(reason, sentence))
     }
 
+    package func discardBufferedInput() { decoder.discardBacklog() }
+
     /// Handles the packets that are still buffered when the connection closes. Many clients send their last packets and
     /// close the socket without waiting for answers.
     package func finalRequests() -> [Request] {

@@ -82,17 +82,19 @@ class DuplexConnection: ClientConnection, ScheduledInput {
 
     /// Called after the socket has closed. Submits any requests left in the protocol adapter.
     ///
-    /// Decoded messages take far more memory than the buffered input did. So they are dropped if they do not fit, or if
-    /// the connection is being evicted. None of them has been acknowledged.
+    /// Decoded messages take far more memory than the buffered input did. So they are dropped if they do not fit. None
+    /// of them has been acknowledged.
     private func submitFinalRequests() {
         guard let connection, stage != .closed else { return }
+        // The node can evict hundreds of connections in one step, so it has no time to decode their input.
+        if isEvicted { dialect.discardBufferedInput() }
         var requests: [(connection: ConnectionID, request: Request)] = []
         for request in dialect.finalRequests() { append(request, of: connection, to: &requests) }
         var bytes = 0
         for case .publish(let publish) in requests.lazy.map(\.request.command) {
             bytes += Self.decodedMessageBytes + publish.payload.count + publish.headers.memorySize
         }
-        if bytes > Self.smallFinalBytes, isEvicted || !loop.hasMemory(for: bytes) {
+        if bytes > Self.smallFinalBytes, !loop.hasMemory(for: bytes) {
             requests.removeAll { if case .publish = $0.request.command { true } else { false } }
             bytes = 0
         }
@@ -119,7 +121,9 @@ class DuplexConnection: ClientConnection, ScheduledInput {
         guard stage != .closed else { return }
         let mark = loop.heapMeter.beginStep()
         defer { loop.endStep(mark, of: connection) }
-        defer { loop.checkMemory(afterReadingFrom: self, holding: input.heldBytes + decoderBytes) }
+        defer {
+            if transport != nil { loop.checkMemory(afterReadingFrom: self, holding: input.heldBytes + decoderBytes) }
+        }
         guard !input.hasPostponedBytes else {
             input.postpone(bytes: bytes)
             // More input has arrived while earlier input is still waiting, so stop reading from the socket. We do not

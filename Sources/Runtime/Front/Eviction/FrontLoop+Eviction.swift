@@ -320,11 +320,11 @@ extension FrontLoop {
     }
 
     /// Closes a client's connection if it holds more input than the node has memory for (see ``BufferGuard``). Call
-    /// this after reading or decoding the client's input.
+    /// this after reading or decoding the client's input. Decoding can continue after the socket has closed.
     ///
     /// - Parameter byteCount: the memory that the connection's input uses, in bytes.
     func checkMemory(afterReadingFrom client: DuplexConnection, holding byteCount: Int) {
-        guard client.transport != nil, mustRefuseInput(holding: byteCount, unfinished: client.unfinishedInputBytes)
+        guard client.stage != .closed, mustRefuseInput(holding: byteCount, unfinished: client.unfinishedInputBytes)
         else { return }
         evict(client)
     }
