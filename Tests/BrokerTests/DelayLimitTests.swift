@@ -75,6 +75,31 @@ struct DelayLimitTests {
         #expect(deliver(after: .seconds(5)) == expected)
     }
 
+    @Test("closes a user who floods a topic, even if another user has more filters there")
+    func ownBurstBesideOverlappingFilters() {
+        for index: UInt32 in 200..<264 {
+            let client = bench.openConsumer(index, as: Principal(user: "ada", roles: ["user"]), name: "c\(index)")
+            bench.consume(["#", "+", "t", "t/#"], from: client)
+        }
+        bench.wait(.seconds(1))
+        subscribe(0..<200, as: "bob")
+        publish(500)
+        #expect(deliver(after: .seconds(5)) == (0..<200).map { "\($0)" })
+    }
+
+    @Test("blames the filters that cause most of the work first, even if the publisher has most of the receivers")
+    func overlappingFiltersBesidePublisher() {
+        for number in 0..<1_000 { bench.create("a/\(number)") }
+        for index: UInt32 in 0..<100 {
+            let client = bench.openConsumer(index, as: Principal(user: "eve", roles: ["user"]), name: "c\(index)")
+            bench.consume(["#", "+/+", "a/+", "a/#"], from: client)
+        }
+        bench.wait(.seconds(1))
+        subscribe(100..<210, as: "bob", to: "a/+")
+        for number in 0..<1_000 { bench.publish("a/\(number)", "1") }
+        #expect(Array(deliver(after: .seconds(5)).prefix(100)) == (0..<100).map { "\($0)" })
+    }
+
     @Test("does not let a publisher close another user's few connections with overlapping filters")
     func fewOverlappingFilters() {
         let client = bench.openConsumer(0, as: Principal(user: "ada", roles: ["user"]))

@@ -19,6 +19,13 @@ final class DelayLimiter {
         case overlappingFilters
     }
 
+    private enum Cause {
+        case message
+        /// A message in the same topic as the one before it. The matching filters are cached, so they cost nothing.
+        case repeatedTopic
+        case topicChange
+    }
+
     private struct Receiver {
         let session: SessionIndex
         /// How many of the session's filters are matched against each message or change of the topic.
@@ -42,6 +49,9 @@ final class DelayLimiter {
     private var totalSteps = 0
     /// The part of `totalSteps` that each suspect has caused, according to the samples.
     private var blame: [Suspect: Int] = [:]
+    /// The part of each suspect's blame for which a user's receivers were accused. Overlapping filters are blamed as a
+    /// whole, so this keeps a user from being closed for the earlier work of others.
+    private var involvement: [Suspect: [String: Int]] = [:]
     private var stepsSinceSample = 0
     private var sampleInterval = stepsPerSample
 
@@ -51,24 +61,27 @@ final class DelayLimiter {
     }
 
     /// Counts the work that a message has caused. Call this if more records are waiting.
-    func count(_ steps: Int, for message: Message, at sequence: UInt64, _ turn: inout Turn) {
-        count(steps, by: message.publisher, in: message.topic, isTopicChange: false, at: sequence, &turn)
+    ///
+    /// - Parameter repeatsTopic: whether the previous record was a message in the same topic.
+    func count(_ steps: Int, for message: Message, repeatsTopic: Bool, at sequence: UInt64, _ turn: inout Turn) {
+        let cause: Cause = repeatsTopic ? .repeatedTopic : .message
+        count(steps, by: message.publisher, in: message.topic, cause: cause, at: sequence, &turn)
     }
 
     /// Counts the work that creating, changing or deleting a topic has caused. Call this if more records are waiting.
     func count(_ steps: Int, for transition: TopicTransition, at sequence: UInt64, _ turn: inout Turn) {
         guard let owner = (transition.after ?? transition.before)?.owner else { return }
-        count(steps, by: owner, in: transition.name, isTopicChange: true, at: sequence, &turn)
+        count(steps, by: owner, in: transition.name, cause: .topicChange, at: sequence, &turn)
     }
 
     private func count(
-        _ steps: Int, by user: String, in name: TopicName, isTopicChange: Bool, at sequence: UInt64, _ turn: inout Turn
+        _ steps: Int, by user: String, in name: TopicName, cause: Cause, at sequence: UInt64, _ turn: inout Turn
     ) {
         guard let limit = context.settings.lag.delayLimit else { return }
         let now = turn.now.monotonic
         if sequence >= mark.sequence {
             mark = (context.ledger.lastSequence, now)
-            (totalSteps, stepsSinceSample, blame) = (0, 0, [:])
+            (totalSteps, stepsSinceSample, blame, involvement) = (0, 0, [:], [:])
         }
         totalSteps += steps
         // Samples are slow, and most backlogs are short.
@@ -80,16 +93,19 @@ final class DelayLimiter {
         sampleInterval = Int.random(in: 1...2 * Self.stepsPerSample, using: &chance)
         let sampled = exchange(&stepsSinceSample, with: 0)
         var receivers = receivers(ofMessageIn: name, &turn)
-        if isTopicChange { receivers += wildcardSubscribers(of: name, &turn) }
+        switch cause {
+        case .message: break
+        case .repeatedTopic: receivers = receivers.map { Receiver(session: $0.session) }
+        case .topicChange: receivers += wildcardSubscribers(of: name, &turn)
+        }
         for (suspect, accused) in suspects(among: receivers, publisher: user) {
             let blamed = blame[suspect, default: 0] + sampled
             blame[suspect] = blamed
-            guard now - mark.time >= limit, blamed >= context.settings.lag.steps, 2 * blamed > totalSteps else {
-                continue
-            }
-            for sessionIndex in accused.map(\.session).sorted() where !context.isEvicted(sessionIndex) {
-                context.counters[.delayingConnections] += 1
-                context.evict(context.sessions[sessionIndex].connection, because: .delay, &turn)
+            let isGuilty = now - mark.time >= limit && 2 * blamed > totalSteps
+            for (user, receivers) in groupedByUser(accused).sorted(by: { $0.key < $1.key }) {
+                let involved = (involvement[suspect]?[user] ?? 0) + sampled
+                involvement[suspect, default: [:]][user] = involved
+                if isGuilty, involved >= context.settings.lag.steps { evict(receivers, &turn) }
             }
         }
     }
@@ -97,18 +113,28 @@ final class DelayLimiter {
     /// The suspects whose receivers cause most of the work for a record, each with these receivers.
     private func suspects(among receivers: [Receiver], publisher: String) -> [(Suspect, [Receiver])] {
         func work(of receivers: [Receiver]) -> Int { receivers.reduce(0) { $0 + $1.filterCount } }
+        let total = work(of: receivers)
         var suspects: [(Suspect, [Receiver])] = []
         // Anonymous clients share a name, but have nothing to do with each other. They are not listed by user.
         if context.sessions.count(of: publisher) > 0 {
             let own = receivers.filter { context.sessions[$0.session].principal.user == publisher }
             suspects.append((.user(publisher), own))
         }
-        let overlapping = receivers.filter { $0.filterCount >= Self.leastOverlap }
-        let ofUsers = Dictionary(grouping: overlapping) { context.sessions[$0.session].principal.user }
-        let costly = ofUsers.values.filter { work(of: $0) >= Self.leastTotalOverlap }
+        let overlapping = groupedByUser(receivers.filter { $0.filterCount >= Self.leastOverlap })
+        let costly = overlapping.values.filter { work(of: $0) >= Self.leastTotalOverlap }
         suspects.append((.overlappingFilters, Array(costly.joined())))
-        let total = work(of: receivers)
         return suspects.filter { 2 * work(of: $0.1) > total }
+    }
+
+    private func groupedByUser(_ receivers: [Receiver]) -> [String: [Receiver]] {
+        Dictionary(grouping: receivers) { context.sessions[$0.session].principal.user }
+    }
+
+    private func evict(_ receivers: [Receiver], _ turn: inout Turn) {
+        for sessionIndex in receivers.map(\.session).sorted() where !context.isEvicted(sessionIndex) {
+            context.counters[.delayingConnections] += 1
+            context.evict(context.sessions[sessionIndex].connection, because: .delay, &turn)
+        }
     }
 
     /// The sessions that get a topic's messages live or through a consumer.

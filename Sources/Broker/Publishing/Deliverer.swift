@@ -127,7 +127,8 @@ final class Deliverer: RecordDeliverer {
             }
             let steps = max(checks, turn.servedReceivers - servedBefore)
             if steps >= DelayLimiter.leastSteps, next < batch.count || backlog.hasMoreInMailbox {
-                delayLimiter.count(steps, for: message, at: item.sequence, &turn)
+                let repeatsTopic = next >= 2 && batch[next - 2].record.message?.topic == message.topic
+                delayLimiter.count(steps, for: message, repeatsTopic: repeatsTopic, at: item.sequence, &turn)
             }
             if checks > 0 || context.topics[topic].list != nil { catchUp.delivered(in: topic, &turn) }
             if context.topics[topic].isUnread {
