@@ -59,8 +59,11 @@ struct MQTTClosingTests {
         let header: [UInt8] =
             hasProperties ? [0x30, 0xC5, 0x3E, 0, 1, 0x61, 0xC0, 0x3E] : [0x30, 0xC4, 0x3E, 0, 1, 0x61, 0]
         for _ in 0..<800 { _ = conversation.steps(forBinary: header + content) }
-        let count = conversation.finalRequests().count { if case .publish = $0.command { true } else { false } }
-        #expect(count == expected)
+        let disconnect: [UInt8] = [0xE0, 0]
+        _ = conversation.steps(forBinary: disconnect)
+        let last = conversation.finalRequests()
+        #expect(last.count { if case .publish = $0.command { true } else { false } } == expected)
+        #expect(last.contains { if case .consumer(.close(_, keepsWill: false)) = $0.command { true } else { false } })
     }
 
     @Test("counts the memory of QoS 2 messages that await PUBREL")

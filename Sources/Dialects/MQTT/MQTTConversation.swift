@@ -178,9 +178,11 @@ package final class MQTTConversation: Dialect {
             let backlog = decoder.backlog
             var (filterCount, payloadBytes) = (0, 0)
             for _ in 0..<Self.packetsPerTurn {
-                guard case .connected = stage, backlog - decoder.backlog - payloadBytes < Self.overheadBytesAtClose,
-                    let packet = try decoder.next()
-                else { break }
+                guard case .connected = stage else { break }
+                // Keep looking for DISCONNECT, which discards the will.
+                let hasDecodedEnough = backlog - decoder.backlog - payloadBytes >= Self.overheadBytesAtClose
+                if hasDecodedEnough, try decoder.skipNext(unless: .disconnect) { continue }
+                guard let packet = try decoder.next() else { break }
                 if case .publish(let publish) = packet {
                     payloadBytes += publish.payload.count
                     if turn.aliasedBytes >= Self.aliasedBytesAtClose { continue }

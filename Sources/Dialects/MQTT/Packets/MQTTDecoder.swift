@@ -43,6 +43,12 @@ package struct MQTTDecoder {
         return .subscribe(id: id, subscriptions.map(\.bridged))
     }
 
+    /// Drops the next packet without decoding it, unless it is incomplete or of this kind. Returns whether it did.
+    mutating func skipNext(unless kind: MQTTPacket.Kind) throws(MQTTFailure) -> Bool {
+        guard backlog > 0, buffer[start] >> 4 != kind.rawValue else { return false }
+        return try nextBody() != nil
+    }
+
     private mutating func nextBody() throws(MQTTFailure) -> MQTTFieldReader? {
         var reader = MQTTFieldReader(buffer[(start + 1)...])
         guard reader.rest.count >= 4 || reader.rest.contains(where: { $0 < 0x80 }) else { return nil }
