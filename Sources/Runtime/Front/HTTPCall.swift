@@ -67,8 +67,7 @@ final class HTTPCall {
         var bytes = requestBytes + budget.usedBytes
         for (command, reply) in zip(commands, replies) {
             switch command {
-            case .publish(let publish):
-                bytes += publish.payload.count + publish.headers.memorySize + publish.readerBytes
+            case .publish: bytes += command.publishedBytes
             case .history, .numberedHistory, .row: if reply == nil { bytes += Self.pendingPageBytes }
             default: break
             }
@@ -130,6 +129,12 @@ final class HTTPCall {
 }
 
 extension Command {
+    /// The approximate memory of the message that the command publishes, in bytes; 0 for other commands.
+    var publishedBytes: Int {
+        guard case .publish(let publish) = self else { return 0 }
+        return publish.payload.count + publish.headers.memorySize + publish.readerBytes
+    }
+
     /// Whether the command changes nothing, and only looks up messages, topics or presence. Such a command can be
     /// dropped if its client has disconnected.
     fileprivate var isLookup: Bool {

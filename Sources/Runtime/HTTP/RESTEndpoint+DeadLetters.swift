@@ -35,12 +35,14 @@ extension RESTEndpoint {
             .retryDeadLetters, on: name, id.map { "the message \($0)" } ?? "\(page.messages.count) messages")
         try await recording(action, request, context) {
             var rest = try page.messages.map { try Self.publish($0, deduplicates: id == nil) }[...]
+            // The page and all commands stay in memory until the last batch is stored.
+            let heldBytes = rest.reduce(Reply.byteCount(of: page.messages)) { $0 + $1.publishedBytes }
             while !rest.isEmpty {
                 let commands = Array(rest.prefix(Self.batchSize))
                 rest = rest.dropFirst(commands.count)
-                for reply in await front(of: context).perform(commands, as: principal, from: context.address) {
-                    if case .refused(let refusal) = reply { throw refusal }
-                }
+                let replies = await front(of: context).perform(
+                    commands, as: principal, from: context.address, requestBytes: heldBytes)
+                for case .refused(let refusal) in replies { throw refusal }
             }
         }
         return .success { writer in
