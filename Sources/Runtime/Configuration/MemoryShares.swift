@@ -139,9 +139,9 @@ package struct MemoryShares {
         // A copy takes about 512 bytes. So a burst on all loops of all nodes takes a sixteenth of each node's memory.
         wildcardBurst = bytes / 16 / 512 / loops
         countedTopics = min(ShardSettings().presence.countedTopics, bytes / Self.bytesPerCountedTopic)
-        // A response is built and framed in one step, which briefly takes about three times its size. Use whole MiB,
-        // because errors name the limit in that unit.
-        collectedBytes = max(bytes / 16 / (1 << 20), 4) << 20
+        // A response is built and framed in one step, which briefly takes about three times its size. All loops can do
+        // so at once. Use whole MiB, because errors name the limit in that unit.
+        collectedBytes = max(bytes / 8 / max(loops, 2) / (1 << 20), 4) << 20
         // Queries run in processes of their own, so they use what a container has beyond `bytes`: by default, a third
         // more. Allow at least 16 MiB, so that a query can handle the largest messages.
         queryBytes = min(QuerySettings().memoryPerUser, max(bytes / 8, 16 << 20))

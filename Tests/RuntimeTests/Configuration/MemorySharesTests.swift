@@ -23,6 +23,13 @@ struct MemorySharesTests {
         #expect(shares.map(\.groupEntries) == [16_384, 16_384, 32_768])
     }
 
+    @Test("divides the memory for large responses among the event loops")
+    func responses() {
+        let shares = [1, 2, 4, 8, 64].map { MemoryShares(bytes: 384 << 20, loops: $0) }
+        let limits: [Int] = shares.map { $0.collectedBytes >> 20 }
+        #expect(limits == [24, 24, 12, 6, 4])
+    }
+
     @Test("limits the history of memory topics by the memory")
     func history() {
         let shares = [32 << 20, 128 << 20, 8 << 30].map { MemoryShares(bytes: $0, loops: 1) }
