@@ -41,7 +41,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var responses = 0
     /// The number of bytes passed to the HTTP handlers. It is reset whenever all requests have been answered.
     private var unansweredBytes = 0
-    /// Whether the relay has paused because a request is unanswered. Later requests stay in `held`.
+    /// Whether the relay has paused because a request is unanswered, or its response is not being read. Later requests
+    /// stay in `held`.
     private var isPaused = false
     /// Whether the HTTP handlers have asked for more data, and the relay has postponed that read.
     private var hasPendingRead = false
@@ -130,6 +131,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     func channelWritabilityChanged(context: ChannelHandlerContext) {
         stream?.changeWritability()
+        if isReadyForRequest { resumeIfPaused() }
         context.fireChannelWritabilityChanged()
     }
 
@@ -221,6 +223,16 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         loop.input.enqueue(self, waitingBytes: held.readableBytes + penalty)
     }
 
+    /// Whether the next request may start. While the channel is not writable, its response would wait in the handler,
+    /// where no memory estimate counts it.
+    private var isReadyForRequest: Bool { responses >= requests && context?.channel.isWritable == true }
+
+    private func resumeIfPaused() {
+        guard isPaused, case .relaying = stage else { return }
+        isPaused = false
+        scheduleTurn(penalty: Self.pipeliningPenalty)
+    }
+
     /// Passes requests to the HTTP handlers. Stops at the first upgrade or invalid request.
     private func relay() {
         var ready = 0
@@ -245,7 +257,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                 guard passEarlierRequests(&ready) else { return }
                 held.moveReaderIndex(forwardBy: count)
             case .head(let head, let count):
-                guard responses >= requests else {
+                guard isReadyForRequest else {
                     framing = earlierFraming
                     isPaused = true
                     return passToHTTP(ready)
@@ -524,10 +536,7 @@ extension HTTPRelay: HTTPStreamTransport {
     func streamEndedResponse() {
         responses += 1
         if responses >= requests { unansweredBytes = 0 }
-        if isPaused, case .relaying = stage {
-            isPaused = false
-            scheduleTurn(penalty: Self.pipeliningPenalty)
-        }
+        resumeIfPaused()
         guard isWaiting, responses == requests else { return }
         // Do not call `awaitEarlierResponses` directly. It can shut down the HTTP handlers, and they are still in the
         // middle of a write.
