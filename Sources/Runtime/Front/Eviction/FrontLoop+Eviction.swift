@@ -44,8 +44,8 @@ extension FrontLoop {
     private static let largeResponseBytes = 1 << 20
     /// Building and framing a response briefly takes about this many times its size.
     private static let copiesPerResponse = 3
-    /// The memory that all event loops have reserved for the confirmations that they are encoding, in bytes.
-    private static let confirmationBytes = Atomic<Int>(0)
+    /// The memory that all event loops have reserved for the responses that they are encoding, in bytes.
+    private static let reservedResponseBytes = Atomic<Int>(0)
     /// The longest time that the event loop spends on closing connections before it serves its other clients again.
     private static let evictionTime = TimeAmount.milliseconds(20)
 
@@ -196,11 +196,20 @@ extension FrontLoop {
     ) {
         if case .subscribed(_, let cursors, _, _) = reply {
             let size = client.dialect.confirmationSize(listing: cursors, for: reference)
-            return reservingMemory(forConfirmationOf: size, to: client, send)
+            return reservingMemory(forResponseOf: size, to: client, send)
         }
-        let byteCount = reply.resultBytes
-        guard byteCount >= Self.smallDeliveryBytes, isAboveMemoryLimit(afterBuffering: byteCount) || mustAvoidCopies()
-        else { return send() }
+        var byteCount = reply.resultBytes
+        if case .rows(let chunk) = reply {
+            // Only a large chunk is worth a scan.
+            byteCount = chunk.waitingBytes < Self.largeResponseBytes / 6 ? chunk.waitingBytes : chunk.encodedSize
+            if byteCount >= Self.largeResponseBytes {
+                return reservingMemory(forResponseOf: byteCount, to: client, send)
+            }
+        }
+        guard byteCount >= Self.smallDeliveryBytes else {
+            return heapMeter.allowsGrowth() ? send() : limitingSmallReplies(to: client, send)
+        }
+        guard isAboveMemoryLimit(afterBuffering: byteCount) || mustAvoidCopies() else { return send() }
         guard !client.isEvicted else { return }
         guard client.stage == .open, let connection = client.connection else { return send() }
         let heldBefore = client.dialect.heldBytes
@@ -214,27 +223,37 @@ extension FrontLoop {
         if client.dialect.heldBytes - heldBefore >= Self.smallDeliveryBytes { evictSoon(connection) }
     }
 
-    /// Calls `send`, which encodes the confirmation of a subscription. Evicts the client instead if the confirmation
-    /// does not fit in memory.
+    /// Calls `send` in a critical shortage. Evicts the client if its protocol adds the reply to many that it keeps, for
+    /// example in batches.
+    private func limitingSmallReplies(to client: ClientConnection, _ send: () -> Void) {
+        guard !client.isEvicted else { return }
+        let heldBefore = client.dialect.heldBytes
+        send()
+        guard heldBefore >= Self.idleBytes, client.stage == .open, let connection = client.connection else { return }
+        if client.dialect.heldBytes > heldBefore { evictSoon(connection) }
+    }
+
+    /// Calls `send`, which encodes the confirmation of a subscription or the rows of a query. Evicts the client instead
+    /// if that does not fit in memory.
     ///
-    /// A confirmation lists all matching topics, so it has no size limit. Its memory is reserved, because all loops
-    /// could otherwise claim the same free memory.
-    private func reservingMemory(forConfirmationOf size: Int, to client: ClientConnection, _ send: () -> Void) {
+    /// A confirmation lists all matching topics, and a single row can have many megabytes. Their memory is reserved,
+    /// because all loops could otherwise claim the same free memory.
+    private func reservingMemory(forResponseOf size: Int, to client: ClientConnection, _ send: () -> Void) {
         guard size >= Self.largeResponseBytes, client.stage == .open, let connection = client.connection else {
             return send()
         }
         guard !client.isEvicted else { return }
-        // GraphQL wraps the encoded list, which takes one more copy.
+        // GraphQL and RustyDB wrap the encoded data, which takes one more copy.
         let needed = (Self.copiesPerResponse + 1) * size
         var reserved: Int
         repeat {
-            reserved = Self.confirmationBytes.load(ordering: .relaxed)
+            reserved = Self.reservedResponseBytes.load(ordering: .relaxed)
             guard hasMemory(for: reserved + needed) else { return evictSoon(connection) }
-        } while !Self.confirmationBytes.compareExchange(
+        } while !Self.reservedResponseBytes.compareExchange(
             expected: reserved, desired: reserved + needed, ordering: .relaxed
         ).exchanged
         send()
-        Self.confirmationBytes.subtract(needed, ordering: .relaxed)
+        Self.reservedResponseBytes.subtract(needed, ordering: .relaxed)
     }
 
     /// Replaces the result of a read with a refusal if the node has no memory for it. An HTTP call keeps all its
@@ -247,10 +266,10 @@ extension FrontLoop {
         return isAllowed ? reply : HandlerGuard.refusal
     }
 
-    /// Whether a handler may encode a part of a query's result. As JSON, a row can have six times its size.
+    /// Whether a handler may encode a part of a query's result.
     private func canAffordEncoding(_ chunk: QueryChunk) -> Bool {
         guard isAboveMemoryLimit(afterBuffering: chunk.waitingBytes) else { return true }
-        let byteCount: Int = chunk.rows.reduce(0) { $0 + $1.sizeInChunk }
+        let byteCount = chunk.encodedSize
         return byteCount < Self.largeResponseBytes || hasMemory(for: Self.copiesPerResponse * byteCount)
     }
 
@@ -485,4 +504,9 @@ extension FrontLoop {
             channel.close(promise: nil)
         }
     }
+}
+
+extension QueryChunk {
+    /// The approximate size of the rows as JSON, in bytes. It can be six times their memory.
+    fileprivate var encodedSize: Int { rows.reduce(0) { $0 + $1.sizeInChunk } }
 }
