@@ -1,12 +1,13 @@
 """The memory that a request holds while it waits is counted, or it stays small."""
 
 import contextlib
+import json
 
 import pytest
 
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
-from crowd import evicted, narrow_connection
+from crowd import connection, evicted, narrow_connection
 from live import live
 from test_floods import frames, send_together
 from test_memory_shares import EVE, MEMORY, ROOT, inflate, node  # noqa: F401 (a fixture)
@@ -18,6 +19,31 @@ from wire import Wire
 def http_request(method, path, body=""):
     head = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {EVE}\r\n"
     return f"{head}Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+
+
+def peak(node):
+    """The highest resident memory so far, without the program's code."""
+    return memory(node, "VmHWM") - memory(node, "RssFile")
+
+
+def test_small_graphql_requests_with_large_arguments_cannot_fill_the_memory(node):
+    """Each request has less than 1 KiB, but its arguments take 100 KB."""
+    query = 'mutation($v:JSON!){publish(topic:"none",message:[' + "$v" * 225 + "]){id}}"
+    request = http_request("POST", "/graphql", json.dumps({"query": query, "variables": {"v": "x" * 470}}))
+    with contextlib.ExitStack() as stack:
+        wires = [stack.enter_context(connection(node)) for _ in range(2_000)]
+        for wire in wires:
+            wire.sendall(request[:-1])
+        eventually("the node has read the heads", lambda: not any(unread for _, unread in queues(node.front)))
+        assert node.call("GET", "/api/v1/topics")[0] == 200
+        node.pause()
+        for wire in wires:
+            wire.sendall(request[-1:])
+        node.resume()
+        for wire in wires:
+            with contextlib.suppress(ConnectionError):
+                wire.recv(1)
+    assert peak(node) < 1.45 * MEMORY
 
 
 def test_a_pipelined_request_waits_until_the_client_reads_the_earlier_response(node):
@@ -50,7 +76,7 @@ def test_small_responses_in_open_batches_cannot_fill_the_memory(node):
         node.resume()
         eventually("the node has read the requests", lambda: not any(unread for _, unread in queues(node.front)))
         eventually("the node closes connections", lambda: evicted(node) > 0)
-    assert memory(node, "VmHWM") - memory(node, "RssFile") < 1.45 * MEMORY
+    assert peak(node) < 1.45 * MEMORY
 
 
 def test_a_row_that_does_not_fit_in_memory_is_not_encoded(tmp_path, monkeypatch):

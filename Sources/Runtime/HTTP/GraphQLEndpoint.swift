@@ -36,19 +36,23 @@ struct GraphQLEndpoint: Sendable {
             let body = isPost ? try await rest.read(request, of: principal) : try Self.body(of: request)
             var call = try GraphQLCall(body: body, isReadOnly: !isPost, limits: rest.settings.graphQL)
             let channel = context.channel
+            let memory = HandlerGuard(limit: rest.settings.memoryLimit)
             var heldBytes = 0
             while true {
                 switch call.advance() {
                 case .done(let response): return .content(.ok, response, type: type)
                 case .needs(let commands):
+                    let requestBytes = body.count + call.requestBytes
                     var replies = await rest.front(of: context).perform(
                         commands, as: principal, from: context.address, holding: heldBytes,
-                        requestBytes: body.count + call.requestBytes, isClientGone: { !channel.isActive })
-                    guard await rest.gate.waitForTurn(on: channel) else {
+                        requestBytes: requestBytes, isClientGone: { !channel.isActive })
+                    // In a shortage, go on without a turn, because only finishing frees the call's memory.
+                    let mayWait = memory.allowsWaiting(holding: requestBytes + heldBytes)
+                    if mayWait, await !rest.gate.waitForTurn(on: channel) {
                         throw Refusal.internal("the node is stopping: the request may have been executed")
                     }
                     // The memory may have filled up during the wait.
-                    replies = HandlerGuard(limit: rest.settings.memoryLimit).limiting(replies)
+                    replies = memory.limiting(replies)
                     for reply in replies { heldBytes += reply.resultBytes }
                     call.addReplies(replies)
                 }

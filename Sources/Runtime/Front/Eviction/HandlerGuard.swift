@@ -30,6 +30,10 @@ package struct HandlerGuard: Sendable {
         return resident + sockets <= emergency.ceiling && ProcessHeap.activeBytes() <= level - sockets
     }
 
+    /// Whether a handler may line up for another turn with this many bytes. Thousands of handlers can be ahead of it,
+    /// so even small amounts add up.
+    func allowsWaiting(holding byteCount: Int) -> Bool { allows(max(byteCount, Self.smallBytes)) }
+
     /// Whether a handler may parse a request's body or URL of this many bytes.
     package func allowsParsing(_ byteCount: Int, isConnected: Bool) -> Bool {
         guard let limit, byteCount >= Self.smallInputBytes else { return true }
@@ -37,7 +41,7 @@ package struct HandlerGuard: Sendable {
             // Above its limit, the node may have closed the connection in order to free this body.
             return Int(clamping: ProcessUsage.memory) + SocketMemory.lastTotal <= limit
         }
-        return allows(max(byteCount, Self.smallBytes))
+        return allowsWaiting(holding: byteCount)
     }
 
     /// Replaces the results of reads with refusals, unless a handler may hold them. Replies to writes stay.
