@@ -6,7 +6,7 @@ from contextlib import ExitStack, suppress
 
 from bystanders import cpu_seconds
 from cluster import Cluster
-from crowd import connection
+from crowd import connection, reset
 
 # A short query with a large result.
 COSTLY = """{ a: __schema {...S} b: __schema {...S} }
@@ -58,6 +58,18 @@ def test_clients_that_leave_the_queue_do_not_strand_the_others():
             client.close()
         for client in clients[1::2]:
             assert client.recv(12) == b"HTTP/1.1 200"
+
+
+def test_the_queries_of_clients_that_have_left_are_not_executed():
+    def backlog_seconds(leave):
+        with Cluster(1) as cluster, ExitStack() as stack:
+            node = cluster[0]
+            for client in queue_costly_requests(node, stack):
+                leave(client)
+            # The first request can pass the bodies before they reach the pool.
+            return cpu_seconds(node, lambda: [node.get("/api/v1/topics") for _ in range(2)])
+
+    assert backlog_seconds(leave=reset) < backlog_seconds(leave=lambda client: None) / 4
 
 
 def test_a_node_stops_cleanly_while_requests_wait_for_their_turns():

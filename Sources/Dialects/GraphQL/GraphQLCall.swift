@@ -71,6 +71,9 @@ package struct GraphQLCall: Sendable {
     /// The approximate memory of the call in bytes, without the broker's replies.
     package var requestBytes: Int { execution.requestBytes }
 
+    /// Whether the request is a query, which changes nothing.
+    package var isQuery: Bool { execution.plan.operation.kind == .query }
+
     /// Continues to execute the request until it is finished or needs another reply from the broker.
     package mutating func advance() -> Outcome {
         switch execution.advance() {

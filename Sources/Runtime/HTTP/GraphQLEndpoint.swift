@@ -39,6 +39,10 @@ struct GraphQLEndpoint: Sendable {
             let memory = HandlerGuard(limit: rest.settings.memoryLimit)
             var heldBytes = 0
             while true {
+                // Introspection needs no commands, so the front cannot stop it when the client leaves.
+                if call.isQuery, (channel as? HTTPStream)?.isAbandoned == true {
+                    throw Refusal.unavailable(HTTPCall.clientIsGone)
+                }
                 switch call.advance() {
                 case .done(let response): return .content(.ok, response, type: type)
                 case .needs(let commands):
