@@ -80,6 +80,13 @@ def parsed(answer):
 
 
 def frame(stream):
+    """Like `any_frame`, but skips pings. The node pings on a fixed schedule, so even a new connection can get one."""
+    while (received := any_frame(stream)) and received[0] == 0x09:
+        pass
+    return received
+
+
+def any_frame(stream):
     """Reads the next frame. Returns opcode and content, or None at the end of the stream."""
     head = stream.read(2)
     if len(head) < 2:

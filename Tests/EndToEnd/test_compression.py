@@ -12,6 +12,7 @@ from contextlib import closing
 import pytest
 
 from cluster import Cluster
+from crowd import any_frame
 from live import LIMIT
 
 MEBIBYTE = 1 << 20
@@ -57,13 +58,12 @@ def frame(first, content):
 
 
 def read_frame(stream):
-    """Reads the next frame. Returns its first byte and its content."""
-    first, length = stream.read(2)
-    if length == 126:
-        (length,) = struct.unpack(">H", stream.read(2))
-    elif length == 127:
-        (length,) = struct.unpack(">Q", stream.read(8))
-    return first, stream.read(length)
+    """Reads the next frame other than a ping. Returns its first byte and its content."""
+    while True:
+        first = stream.peek(1)[0]
+        opcode, content = any_frame(stream)
+        if opcode != 0x09:
+            return first, content
 
 
 def close_code(stream):
@@ -160,7 +160,8 @@ def test_the_metrics_do_not_show_how_well_a_frame_was_compressed(connect_client)
         assert counters() == (received + len(request), sent + plain)
 
     short, long = words(random.Random(1), 2_000), words(random.Random(2), 100_000)
-    with Cluster(1) as (node,):
+    # A keep-alive ping would count as sent bytes too.
+    with Cluster(1, "--limits-ping-seconds", "3600", "--limits-pong-seconds", "3600") as (node,):
         writer = connect_client(node)
         writer.create("rows", kind="table")
         for key, text in [("secret", short), ("guess", short), ("long", long)]:

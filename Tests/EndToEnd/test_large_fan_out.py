@@ -11,7 +11,7 @@ import pytest
 
 from certificates import needs_openssl
 from cluster import Cluster, eventually
-from crowd import frame, raw
+from crowd import any_frame, frame, raw
 from loop_probes import loop_cpu_seconds, probed_loops
 from test_eviction import send
 from test_floods import dial
@@ -85,9 +85,7 @@ def audience(folder, subscriber, count):
                 for message in expected:
                     received = None
                     while received is None:
-                        opcode, payload = frame(stream)[:2]
-                        if opcode & 0x0F != 0x09:  # a ping
-                            received = message_of(json.loads(abridged(payload)))
+                        received = message_of(json.loads(abridged(frame(stream)[1])))
                     is_expected = received == message  # keeps pytest from comparing megabytes for its report
                     assert is_expected, f"expected {message[:10]}, got {received[:10]}"
 
@@ -115,7 +113,7 @@ def next_text(stream):
     """Skips pings, and decompresses the message if necessary."""
     while True:
         is_compressed = stream.peek(1)[0] & 0x40
-        opcode, payload = frame(stream)
+        opcode, payload = any_frame(stream)
         if opcode != 0x09:
             return zlib.decompressobj(-15).decompress(payload + b"\0\0\xff\xff") if is_compressed else payload
 

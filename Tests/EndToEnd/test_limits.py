@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from cluster import Cluster, eventually
-from crowd import address, closed, connection, frame, parsed, raw, refused, reset, response, upgrade
+from crowd import address, any_frame, closed, connection, frame, parsed, raw, refused, reset, response, upgrade
 from live import LIMIT, Gone, Live, Refused, live
 from node_threads import frozen, named_threads
 from tokens import auth_flags, token
@@ -301,7 +301,7 @@ def test_a_client_that_does_not_answer_pings_is_closed_with_1008():
         node = cluster[0]
         wire, stream = raw(node)
         pings = 0
-        while (each := frame(stream))[0] != 8:
+        while (each := any_frame(stream))[0] != 8:
             pings += each[0] == 9
         assert int.from_bytes(each[1][:2]) == 1008 and pings >= 2
         reset(wire)

@@ -85,9 +85,7 @@ def test_small_messages_behind_a_full_socket_take_little_memory(counted):
             publish(message)
         assert counted.allocated() - before < 3 * MEBIBYTE
         for message in messages:
-            while (received := frame(stream))[0] != 1:  # skip pings
-                pass
-            assert json.loads(received[1])["data"] == message
+            assert json.loads(frame(stream)[1])["data"] == message
 
 
 def test_unread_responses_to_clients_without_a_token_do_not_exceed_the_limit_by_much(tmp_path, monkeypatch):
