@@ -526,6 +526,25 @@ def test_a_topic_created_for_a_group_is_closed_to_the_clients_of_its_public_chan
             bob.history("own/plans")
 
 
+def test_a_stranger_who_creates_a_topic_for_its_owner_cannot_open_it_to_the_clients_of_the_app(tmp_path, client):
+    owner, owner_and_group = 127 << 7, 127 << 7 | 2 << 14
+    with Cluster(1, *auth_flags(tmp_path, APPS + '  "own/#": {owner: ann}\n'), token=ADMIN) as (node,):
+        with live(node, token("eve", ["user"])) as eve:
+            eve.create("own/plans")
+        with live(node, token("ann", ["user"], groups=["staff"])) as ann:
+            for method in ("set-topic-permission", "set-topic"):
+                with pytest.raises(Refused, match="PERMISSION_DENIED.*group \\$pusher"):
+                    ann.ask(method, topicName="own/plans", permission=owner_and_group)
+            ann.ask("set-topic-permission", topicName="own/plans", permission=owner)
+            stranger = client(node, "own")
+            stranger.ask_for("plans")
+            stranger.expect("pusher:subscription_error")
+            # The clients of a private channel need a signature, so their group may read.
+            ann.create("own/private-plans")
+            ann.ask("set-topic-permission", topicName="own/private-plans", permission=owner_and_group)
+            stranger.subscribe("private-plans")
+
+
 def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tmp_path, client):
     topic = "own/private-early"
     with Cluster(1, *auth_flags(tmp_path, "loops: 1\n"), token=ADMIN) as (node,):

@@ -267,6 +267,22 @@ package struct AccessPolicy: Equatable, Sendable {
         return .permissionDenied(action: "set the mask (this needs the right to read)", topic: topic.name.text)
     }
 
+    /// Refuses a mask that looks private, but would let all Pusher clients read a user's topic without a signature.
+    /// Returns nil for any other mask.
+    ///
+    /// A topic can get the group of these clients if somebody else creates it for its owner, who cannot see this.
+    func misleadingMaskRefusal(_ mask: PermissionMask, of topic: TopicDefinition) -> Refusal? {
+        guard mask.isPrivate, mask.group.contains(.read) else { return nil }
+        // Only Pusher has signed channels, and only its clients are in their application's group.
+        let (signed, name) = (reservations.filter(\.needsSignature), topic.name.composed)
+        guard let group = signed.first(where: { topic.hasGroup($0.owner) })?.owner, !topic.hasOwner(group),
+            !signed.contains(where: { $0.covers(name) })
+        else { return nil }
+        return .permissionDenied(
+            action: "let the group \(group) read (anybody can join it: give it no rights, or use another name)",
+            topic: topic.name.text)
+    }
+
     /// Explains to operators why `principal` may not perform `action`. If the principal lacks a suitable role, the text
     /// lists roles that would allow the action. Returns nil if the action is allowed.
     func obstacle(

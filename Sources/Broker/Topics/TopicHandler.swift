@@ -238,6 +238,9 @@ package final class TopicHandler {
         if permission != nil, let refusal = context.access.maskChangeRefusal(of: definition, for: principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
+        if let permission, let refusal = context.access.misleadingMaskRefusal(permission, of: definition) {
+            return context.refuse(action, refusal, reference, sessionIndex, &turn)
+        }
         if let refusal = chargeDiskShare(.settings, for: definition, by: principal) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
