@@ -249,6 +249,16 @@ def test_a_client_cannot_create_a_public_topic_if_topics_are_private_by_default(
         assert "epoch" in eve.ask("subscribe", channel="signed", token=signed("eve", channel="signed"))
 
 
+def test_a_client_cannot_open_the_topic_of_a_rule_with_an_owner_by_using_it_first(tmp_path, raw):
+    settings = 'permission: owner\ntopics:\n  "small:ann/#": {owner: ann}\n'
+    with Cluster(1, *flags(tmp_path), *auth_flags(tmp_path, settings), token=ADMIN) as (node,):
+        eve = raw(node, "eve")
+        assert eve.ask("subscribe", channel="small:ann/inbox") == 103
+        with live(node, token("ann", ["user"])) as ann:
+            ann.create("small:ann/inbox")
+        assert eve.ask("subscribe", channel="small:ann/inbox") == 103
+
+
 def test_a_subscription_token_does_not_get_the_default_role(guarded, raw):
     assert "client" in raw(guarded, additional_headers={"Authorization": f"Bearer {token('eve', None)}"}).ask("connect")
     headers = {"Authorization": f"Bearer {token('eve', None, channel='a')}"}

@@ -545,6 +545,21 @@ def test_a_stranger_who_creates_a_topic_for_its_owner_cannot_open_it_to_the_clie
             stranger.subscribe("private-plans")
 
 
+@pytest.mark.parametrize("mask", ["owner", 127 << 7 | 2 << 14])
+def test_a_private_default_mask_closes_the_topics_of_a_rule_with_an_owner(tmp_path, client, mask):
+    settings = APPS + f'  "own/#": {{owner: ann, create-on-use: true}}\npermission: {mask}\n'
+    with Cluster(1, *auth_flags(tmp_path, settings), token=ADMIN) as (node,):
+        with live(node, USER) as ann:
+            ann.create("own/created")
+            ann.publish("own/used", "secret")
+            ann.create("own/private-plans")
+        stranger = client(node, "own")
+        for channel in ("created", "used"):
+            stranger.ask_for(channel)
+            stranger.expect("pusher:subscription_error")
+        stranger.subscribe("private-plans")
+
+
 def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tmp_path, client):
     topic = "own/private-early"
     with Cluster(1, *auth_flags(tmp_path, "loops: 1\n"), token=ADMIN) as (node,):

@@ -56,7 +56,8 @@ package final class TopicHandler {
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? context.settings.defaultRetention : create.retention,
-                permission: create.permission ?? rule?.permission ?? defaultPermission(under: reservation)))
+                permission: create.permission ?? permission(of: rule, under: reservation, groups: groups)
+                    ?? defaultPermission(under: reservation)))
         creation.mayWidenAccess =
             create.permission != nil
             && context.access.maskChangeRefusal(of: creation.preview, for: session.principal) == nil
@@ -153,13 +154,14 @@ package final class TopicHandler {
         if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, context.settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
+        let groups = reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner)
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk, owner: owner,
-            groups: reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner),
+            groups: groups,
             settings: TopicSettings(
                 retention: retention ?? context.settings.defaultRetention,
-                permission: rule?.permission ?? reservation?.privatePermission ?? defaults?.permission
-                    ?? defaultPermission(under: reservation)))
+                permission: permission(of: rule, under: reservation, groups: groups) ?? reservation?.privatePermission
+                    ?? defaults?.permission ?? defaultPermission(under: reservation)))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = context.access.refusal(of: action, on: name, creation.preview, for: principal) {
             throw refusal
@@ -179,6 +181,20 @@ package final class TopicHandler {
     ) -> Refusal? {
         let bytes = topic.groups.reduce(topic.name.text.utf8.count + topic.owner.utf8.count) { $0 + $1.utf8.count }
         return context.ledger.admitWrite(ofBytes: bytes, for: purpose, by: principal)
+    }
+
+    /// The mask that a rule gives to a new topic; nil if the protocol or the node's default decides.
+    ///
+    /// A rule with an owner but no mask gets the node's default if that is private. Otherwise a Pusher or Centrifugo
+    /// client could open the owner's topic by using it first. Channels that need a signature keep their own mask.
+    private func permission(
+        of rule: TopicRule?, under reservation: TopicReservation?, groups: [String]
+    ) -> PermissionMask? {
+        if let mask = rule?.permission { return mask }
+        let mask = context.settings.defaultPermission
+        guard rule?.owner != nil, mask.isPrivate, reservation?.needsSignature != true else { return nil }
+        let isAppGroup = context.access.reservations.contains { groups.contains($0.owner) }
+        return isAppGroup ? PermissionMask(guest: mask.guest, owner: mask.owner, group: []) : mask
     }
 
     private func defaultPermission(under reservation: TopicReservation?) -> PermissionMask {
