@@ -18,6 +18,25 @@ struct ChannelTests {
         }
     }
 
+    @Test("gets the rights of an application's group on a user's topic only with a signed grant")
+    func applicationGroup() {
+        let bench = Bench()
+        let settings = TopicSettings(permission: PermissionMask(guest: [], owner: .all, group: .read))
+        for (name, owner) in [("news", "$app"), ("diary", "ann")] {
+            _ = bench.ledger.createTopic(
+                TopicCreation(
+                    name: topic(name), kind: .stream, durability: .disk, owner: owner, groups: ["$app"],
+                    settings: settings))
+        }
+        bench.deliver()
+        let client = bench.open(0, Principal(user: "", groups: ["$app"], roles: []))
+        let commands = [
+            follow("news") { $0.grant = .read }, follow("diary") { $0.grant = .read },
+            follow("diary") { $0.grant = [.read, .signed] },
+        ]
+        #expect(refusals(commands, from: client, on: bench) == [false, true, false])
+    }
+
     @Test("has its grant for one topic and only while it lasts")
     func grants() {
         let bench = Bench()

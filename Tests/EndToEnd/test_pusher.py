@@ -24,6 +24,7 @@ from pusher_clients import IDS, SUCCEEDED, Receiver, Socket, closing_code, serve
 from tokens import auth_flags, token
 
 ADMIN, USER = token("root", ["admin"]), token("ann", ["user"])
+OWNER_AND_GROUP = 127 << 7 | 2 << 14
 APPS = """
 pusher:
   2: {key: shop-key, secret: shop-secret, client-events: true, limits: {client-events-per-second: 1000}}
@@ -513,10 +514,9 @@ def test_a_private_prefix_without_a_dollar_keeps_roost_users_out_of_private_chan
 
 @pytest.mark.parametrize("role, setting", [("admin", "permission: owner\n"), ("user", '  "own/#": {owner: ann}\n')])
 def test_a_topic_created_for_a_group_is_closed_to_the_clients_of_its_public_channel(tmp_path, client, role, setting):
-    owner_and_group = 127 << 7 | 2 << 14
     with Cluster(1, *auth_flags(tmp_path, APPS + setting), token=ADMIN) as (node,):
         with live(node, token("ann", [role], groups=["staff"])) as ann:
-            ann.create("own/plans", permission=owner_and_group)
+            ann.create("own/plans", permission=OWNER_AND_GROUP)
             ann.create("own/news")
             stranger = client(node, "own")
             stranger.subscribe("news")
@@ -527,25 +527,55 @@ def test_a_topic_created_for_a_group_is_closed_to_the_clients_of_its_public_chan
 
 
 def test_a_stranger_who_creates_a_topic_for_its_owner_cannot_open_it_to_the_clients_of_the_app(tmp_path, client):
-    owner, owner_and_group = 127 << 7, 127 << 7 | 2 << 14
     with Cluster(1, *auth_flags(tmp_path, APPS + '  "own/#": {owner: ann}\n'), token=ADMIN) as (node,):
         with live(node, token("eve", ["user"])) as eve:
             eve.create("own/plans")
+        stranger = client(node, "own")
+        stranger.subscribe("plans")
         with live(node, token("ann", ["user"], groups=["staff"])) as ann:
-            for method in ("set-topic-permission", "set-topic"):
-                with pytest.raises(Refused, match="PERMISSION_DENIED.*group \\$pusher"):
-                    ann.ask(method, topicName="own/plans", permission=owner_and_group)
-            ann.ask("set-topic-permission", topicName="own/plans", permission=owner)
-            stranger = client(node, "own")
+            ann.ask("set-topic-permission", topicName="own/plans", permission=OWNER_AND_GROUP)
+            ann.publish("own/plans", "secret", ack="stored")
+            stranger.expect("pusher:subscription_error")
             stranger.ask_for("plans")
             stranger.expect("pusher:subscription_error")
             # The clients of a private channel need a signature, so their group may read.
             ann.create("own/private-plans")
-            ann.ask("set-topic-permission", topicName="own/private-plans", permission=owner_and_group)
+            ann.ask("set-topic-permission", topicName="own/private-plans", permission=OWNER_AND_GROUP)
             stranger.subscribe("private-plans")
 
 
-@pytest.mark.parametrize("mask", ["owner", 127 << 7 | 2 << 14])
+def test_a_rule_that_lets_the_group_read_does_not_open_a_public_channel(tmp_path, client):
+    settings = APPS + f'  "own/#": {{owner: ann, create-on-use: true, permission: {OWNER_AND_GROUP}}}\n'
+    with Cluster(1, *auth_flags(tmp_path, settings), token=ADMIN) as (node,), live(node, USER) as ann:
+        ann.publish("own/plans", "secret", ack="stored")
+        stranger = client(node, "own")
+        for channel in ("plans", "missing"):
+            stranger.ask_for(channel)
+            stranger.expect("pusher:subscription_error")
+
+
+def test_a_merge_does_not_open_a_private_topic_to_the_clients_of_the_app(tmp_path, client):
+    with Cluster(2, *auth_flags(tmp_path, APPS + '  "own/#": {owner: ann}\n'), token=ADMIN) as cluster:
+        first, second = cluster
+        second.stop()
+        with live(first, token("eve", ["user"])) as eve:
+            eve.create("own/plans")
+        first.stop()
+        with live(second.start(), token("ann", ["user"], groups=["staff"])) as ann:
+            ann.create("own/plans", permission=OWNER_AND_GROUP)
+            ann.ask("set-topic-permission", topicName="own/plans", permission=OWNER_AND_GROUP)
+            ann.publish("own/plans", "secret", ack="stored")
+        first.start()
+        cluster.await_equal_vectors()
+        with live(first, USER) as ann:
+            assert ann.ask("get-topic-permission", topicName="own/plans")["permission"] == OWNER_AND_GROUP
+        for node in (first, second):
+            stranger = client(node, "own")
+            stranger.ask_for("plans")
+            stranger.expect("pusher:subscription_error")
+
+
+@pytest.mark.parametrize("mask", ["owner", OWNER_AND_GROUP])
 def test_a_private_default_mask_closes_the_topics_of_a_rule_with_an_owner(tmp_path, client, mask):
     settings = APPS + f'  "own/#": {{owner: ann, create-on-use: true}}\npermission: {mask}\n'
     with Cluster(1, *auth_flags(tmp_path, settings), token=ADMIN) as (node,):
@@ -560,14 +590,15 @@ def test_a_private_default_mask_closes_the_topics_of_a_rule_with_an_owner(tmp_pa
         stranger.subscribe("private-plans")
 
 
-def test_an_early_subscription_ends_when_the_first_message_creates_a_private_topic(tmp_path, client):
+def test_a_private_default_mask_also_closes_a_topic_that_does_not_exist_yet(tmp_path, client):
     settings = APPS + '  "own/#": {owner: ann, create-on-use: true}\npermission: owner\n'
     with Cluster(1, *auth_flags(tmp_path, settings), token=ADMIN) as (node,), live(node, USER) as ann:
         stranger = client(node, "own")
-        stranger.subscribe("plans")
-        ann.publish("own/plans", "secret", ack="stored")
+        stranger.ask_for("plans")
         stranger.expect("pusher:subscription_error")
-        stranger.ping()
+        # The backend signs its requests, so it can still send events to the owner.
+        server(node, "own").trigger("plans", "told", {"text": "secret"})
+        eventually("the event", lambda: ann.history("own/plans"))
 
 
 def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tmp_path, client):

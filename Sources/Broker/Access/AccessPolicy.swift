@@ -182,13 +182,13 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// Returns the definition that a reserved topic gets when its Pusher or Centrifugo application creates it. Returns
     /// nil if no reservation applies (see ``reservation(of:for:)``).
-    func expectedChannel(_ name: TopicName, for principal: Principal) -> TopicDefinition? {
+    func expectedChannel(_ name: TopicName, for principal: Principal, nodeDefault: PermissionMask) -> TopicDefinition? {
         guard let reservation = reservation(of: name, for: principal) else { return nil }
-        let rule = rule(for: name)
+        let (rule, mask) = (rule(for: name), reservation.channelPermission)
         return TopicCreation(
             name: name, kind: .stream, durability: .disk, owner: rule?.owner ?? reservation.owner,
             groups: [reservation.owner],
-            settings: TopicSettings(permission: rule?.permission ?? reservation.channelPermission)
+            settings: TopicSettings(permission: rule?.permission(replacing: mask, nodeDefault: nodeDefault) ?? mask)
         ).preview
     }
 
@@ -265,22 +265,6 @@ package struct AccessPolicy: Equatable, Sendable {
         guard refusal(of: .read, on: topic.name, topic, for: principal) != nil else { return nil }
         if principal.isAnonymous { return .authenticationRequired }
         return .permissionDenied(action: "set the mask (this needs the right to read)", topic: topic.name.text)
-    }
-
-    /// Refuses a mask that looks private, but would let all Pusher clients read a user's topic without a signature.
-    /// Returns nil for any other mask.
-    ///
-    /// A topic can get the group of these clients if somebody else creates it for its owner, who cannot see this.
-    func misleadingMaskRefusal(_ mask: PermissionMask, of topic: TopicDefinition) -> Refusal? {
-        guard mask.isPrivate, mask.group.contains(.read) else { return nil }
-        // Only Pusher has signed channels, and only its clients are in their application's group.
-        let (signed, name) = (reservations.filter(\.needsSignature), topic.name.composed)
-        guard let group = signed.first(where: { topic.hasGroup($0.owner) })?.owner, !topic.hasOwner(group),
-            !signed.contains(where: { $0.covers(name) })
-        else { return nil }
-        return .permissionDenied(
-            action: "let the group \(group) read (anybody can join it: give it no rights, or use another name)",
-            topic: topic.name.text)
     }
 
     /// Explains to operators why `principal` may not perform `action`. If the principal lacks a suitable role, the text
@@ -452,7 +436,7 @@ extension Principal {
     /// the exception, their topics would still belong to all anonymous clients after authentication is switched on.
     func groups(forTopicOf owner: String) -> [String] {
         let groups = groups.filter { $0 != TopicDefinition.anonymousGroup }
-        guard owner == user else { return groups.filter { $0.utf8.first == UInt8(ascii: "$") } }
+        guard owner == user else { return groups.filter(\.isSystemGroup) }
         let isForAnonymous = isAnonymous && !isForeign && !roles.contains(AccessPolicy.admin)
         return isForAnonymous ? groups + [TopicDefinition.anonymousGroup] : groups
     }
@@ -476,6 +460,11 @@ extension Principal {
     func hasGrant(to action: AccessAction, _ name: TopicName) -> Bool {
         !grants.isEmpty && name != .audit && grants[name]?.allows(action) == true
     }
+}
+
+extension String {
+    /// Whether this is the name of a group that the node gives out, and that no token can claim.
+    fileprivate var isSystemGroup: Bool { utf8.first == UInt8(ascii: "$") }
 }
 
 extension TopicRights {
@@ -529,10 +518,18 @@ extension TopicDefinition {
         let mask = settings.permission
         var rights = mask.guest
         if isOwned(by: principal) { rights.formUnion(mask.owner) }
-        if principal.groups.contains(where: { hasGroup($0) && !$0.hasSameBytes(as: Self.anonymousGroup) }) {
-            rights.formUnion(mask.group)
-        }
+        if principal.groups.contains(where: { admits(principal, through: $0) }) { rights.formUnion(mask.group) }
         return rights
+    }
+
+    /// Whether one of the principal's groups gives it the group rights.
+    ///
+    /// Anybody can be in an application's group, such as `$pusher`, even without a token. And a user's topic can get
+    /// that group without its owner's consent, for example in a merge. So the group counts only on the application's
+    /// own topics, or if the application's backend has admitted the principal to this topic.
+    private func admits(_ principal: Principal, through group: String) -> Bool {
+        guard hasGroup(group), !group.hasSameBytes(as: Self.anonymousGroup) else { return false }
+        return !group.isSystemGroup || hasOwner(group) || principal.grants[name]?.contains(.signed) == true
     }
 
     fileprivate func isOwned(by principal: Principal) -> Bool {

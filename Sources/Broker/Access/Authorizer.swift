@@ -255,8 +255,10 @@ package final class Authorizer {
     /// - A topic that is reserved for an application (``TopicReservation``) uses the definition that it will have once
     ///   the application creates it.
     func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
-        guard let source = name.deadLetterSource else { return context.access.expectedChannel(name, for: principal) }
-        return context.topics[source]?.definition ?? context.access.expectedChannel(source, for: principal)
+        let source = name.deadLetterSource
+        if let source, let definition = context.topics[source]?.definition { return definition }
+        return context.access.expectedChannel(
+            source ?? name, for: principal, nodeDefault: context.settings.defaultPermission)
     }
 
     /// Decides whether a session may see a message. Only two kinds of messages can be hidden: table rows, and reports

@@ -21,4 +21,15 @@ package struct TopicRule: Equatable, Sendable {
     package init(_ filter: TopicFilter) {
         self.filter = filter
     }
+
+    /// The mask of a new topic that would get `usual` without this rule.
+    ///
+    /// If the rule names only an owner and the node's default is private, guests get no more than that default.
+    /// Otherwise a Centrifugo client could open the owner's topic by using it first.
+    func permission(replacing usual: PermissionMask, nodeDefault: PermissionMask) -> PermissionMask {
+        if let permission { return permission }
+        guard owner != nil, nodeDefault.isPrivate else { return usual }
+        return PermissionMask(
+            guest: usual.guest.intersection(nodeDefault.guest), owner: usual.owner, group: usual.group)
+    }
 }

@@ -45,8 +45,8 @@ package final class TopicHandler {
         // belongs to, even if another user will own the topic.
         let isAdmin = context.access.isAdmin(session.principal)
         var groups = session.principal.groups(forTopicOf: isAdmin ? session.principal.user : defaultOwner)
-        // A reserved topic belongs to its application's group. But a stranger can be in that group, so it must not get
-        // the rights of a private mask that the creator has chosen, unless the channel needs a signature.
+        // A reserved topic belongs to its application's group. But a creator who chooses a private mask means their
+        // own groups, unless the channel needs a signature.
         let choosesPrivacy = create.permission?.isPrivate == true && (isAdmin || defaultOwner == session.principal.user)
         if let reservation, reservation.needsSignature || !choosesPrivacy { groups = [reservation.owner] }
         var creation = TopicCreation(
@@ -56,8 +56,7 @@ package final class TopicHandler {
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? context.settings.defaultRetention : create.retention,
-                permission: create.permission ?? permission(of: rule, under: reservation, groups: groups)
-                    ?? defaultPermission(under: reservation)))
+                permission: create.permission ?? defaultPermission(rule: rule, reservation: reservation)))
         creation.mayWidenAccess =
             create.permission != nil
             && context.access.maskChangeRefusal(of: creation.preview, for: session.principal) == nil
@@ -154,14 +153,12 @@ package final class TopicHandler {
         if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, context.settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
-        let groups = reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner)
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk, owner: owner,
-            groups: groups,
+            groups: reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner),
             settings: TopicSettings(
                 retention: retention ?? context.settings.defaultRetention,
-                permission: permission(of: rule, under: reservation, groups: groups) ?? reservation?.privatePermission
-                    ?? defaults?.permission ?? defaultPermission(under: reservation)))
+                permission: defaultPermission(rule: rule, reservation: reservation, channel: defaults?.permission)))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = context.access.refusal(of: action, on: name, creation.preview, for: principal) {
             throw refusal
@@ -183,22 +180,17 @@ package final class TopicHandler {
         return context.ledger.admitWrite(ofBytes: bytes, for: purpose, by: principal)
     }
 
-    /// The mask that a rule gives to a new topic; nil if the protocol or the node's default decides.
+    /// The mask of a new topic whose creator chooses none.
     ///
-    /// A rule with an owner but no mask gets the node's default if that is private. Otherwise a Pusher or Centrifugo
-    /// client could open the owner's topic by using it first. Channels that need a signature keep their own mask.
-    private func permission(
-        of rule: TopicRule?, under reservation: TopicReservation?, groups: [String]
-    ) -> PermissionMask? {
-        if let mask = rule?.permission { return mask }
-        let mask = context.settings.defaultPermission
-        guard rule?.owner != nil, mask.isPrivate, reservation?.needsSignature != true else { return nil }
-        let isAppGroup = context.access.reservations.contains { groups.contains($0.owner) }
-        return isAppGroup ? PermissionMask(guest: mask.guest, owner: mask.owner, group: []) : mask
-    }
-
-    private func defaultPermission(under reservation: TopicReservation?) -> PermissionMask {
-        reservation?.permission(nodeDefault: context.settings.defaultPermission) ?? context.settings.defaultPermission
+    /// - Parameter channel: the mask that the creator's protocol gives to its channels; nil if it has none.
+    private func defaultPermission(
+        rule: TopicRule?, reservation: TopicReservation?, channel: PermissionMask? = nil
+    ) -> PermissionMask {
+        let nodeDefault = context.settings.defaultPermission
+        let usual =
+            reservation?.privatePermission ?? channel ?? reservation?.permission(nodeDefault: nodeDefault)
+            ?? nodeDefault
+        return rule?.permission(replacing: usual, nodeDefault: nodeDefault) ?? usual
     }
 
     func destroyTopic(
@@ -252,9 +244,6 @@ package final class TopicHandler {
         }
         let (definition, principal) = (context.topics[topic].definition, context.sessions[sessionIndex].principal)
         if permission != nil, let refusal = context.access.maskChangeRefusal(of: definition, for: principal) {
-            return context.refuse(action, refusal, reference, sessionIndex, &turn)
-        }
-        if let permission, let refusal = context.access.misleadingMaskRefusal(permission, of: definition) {
             return context.refuse(action, refusal, reference, sessionIndex, &turn)
         }
         if let refusal = chargeDiskShare(.settings, for: definition, by: principal) {

@@ -145,7 +145,7 @@ package final class PusherApp: Sendable {
     /// `channels`.
     package func principal(for channels: [PusherChannel]) -> Principal {
         var principal = Principal(user: "\(Self.owner)/\(settings.id)", groups: anonymous.groups, roles: [])
-        for channel in channels { principal.grants[channel.topic] = [.read, .write, .create] }
+        for channel in channels { principal.grants[channel.topic] = [.read, .write, .create, .signed] }
         return principal
     }
 

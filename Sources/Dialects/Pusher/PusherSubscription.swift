@@ -119,6 +119,7 @@ struct PusherSubscription {
         var subscribe = Command.Subscribe(filters: [TopicFilter(channel.topic)])
         subscribe.channel.missingTopic = .wait
         subscribe.channel.grant = channel.takesClientEvents ? [.read, .write, .create] : .read
+        if channel.kind != .public { subscribe.channel.grant.insert(.signed) }
         subscribe.channel.occupancy = channel.kind == .presence ? [.counted, .observesUsers] : .counted
         return subscribe
     }

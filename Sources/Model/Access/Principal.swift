@@ -81,6 +81,9 @@ package struct TopicRights: OptionSet, Sendable {
     package static let read = TopicRights(rawValue: 1)
     package static let write = TopicRights(rawValue: 2)
     package static let create = TopicRights(rawValue: 4)
+    /// Marks a grant that an application's backend has signed. Only with such a grant does the application's group
+    /// count on a topic that the application does not own.
+    package static let signed = TopicRights(rawValue: 8)
 }
 
 /// Topic filters from a token. An action is allowed only on topics that match one of the filters for that action.
