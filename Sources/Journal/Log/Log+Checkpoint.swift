@@ -5,6 +5,7 @@ extension Log {
     ///
     /// The log is synced first. Otherwise a crash could lose records that the checkpoint lists as stored.
     package mutating func writeCheckpoint() throws(StorageError) {
+        finishRemovals()
         try syncNow()
         let (name, content) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
         try withReserve { log throws(StorageError) in try content.write(to: name, in: log.storage) }

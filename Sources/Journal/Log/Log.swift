@@ -30,8 +30,9 @@ package struct Log: Sendable {
     package internal(set) var appendedThrough: UInt64 = 0
     var syncProgress = SyncProgress()
     var compaction = CompactionProgress()
+    var removals = PendingRemovals()
     /// The current time, which the owner sets before it appends. If it is nil, a change of retention takes effect only
-    /// with the next read or compaction.
+    /// with the next read or compaction, and the deletion of a topic leaves no ``PendingRemovals``.
     package var appendTime: WallTime?
     /// Whether the disk is low on space. The owner sets it, and compaction then works harder to free space.
     package var isLowOnSpace = false

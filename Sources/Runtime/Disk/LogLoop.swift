@@ -15,6 +15,7 @@ struct LogLoop: ~Copyable {
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     /// Whether `answerSurveys` ran out of time, perhaps before it had tried all queued lookups.
     private var hasPostponedSurveys = false
+    private var statistics = StatisticsQueue()
     /// The running pass of a defragmentation, and at most one that waits.
     private var defragmentations: [DefragmentationPass] = []
     /// Whether the log is dropping the history of memory topics, to free memory.
@@ -32,6 +33,8 @@ struct LogLoop: ~Copyable {
     var hasFailed = false
     private var isClosing = false
     private var isCompacting = false
+    /// The result of the running compaction, while it waits for the log's pending removals.
+    private var compactionOutcome: CompactionOutcome?
     private var retryAt = MonotonicTime.zero
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
@@ -113,13 +116,16 @@ struct LogLoop: ~Copyable {
                 parkedChanged(hadParked)
             }
             answerSurveys()
+            answerStatistics()
+            log.continueRemovals()
+            completeCompactionIfReady()
             continueDefragmentation()
             if clocks().monotonic >= scrubAt, let ticket = nextScrubTicket() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }
             // A deferred sync may have become due during the reads. Start it now, because `nextWakeup` sets no timer
             // for an overdue sync.
             startSyncIfDue(syncs)
-            if !hasFailed, let sweep = sweepBeforeCompaction() {
+            if !hasFailed, !log.hasPendingRemovals, let sweep = sweepBeforeCompaction() {
                 if let ticket = compact(finishing: sweep) {
                     isCompacting = true
                     compactions.put(ticket)
@@ -180,7 +186,7 @@ struct LogLoop: ~Copyable {
         guard !reads.hasReady, !hasPostponedSurveys, defragmentations.isEmpty, indexBudget?.isMeasuring != true else {
             return now
         }
-        if pausedSweep != nil || isShrinkingHistory { return now }
+        if pausedSweep != nil || isShrinkingHistory || log.hasPendingRemovals || !statistics.isEmpty { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
@@ -248,8 +254,7 @@ struct LogLoop: ~Copyable {
         // Write the pending records first, so that the reply covers everything enqueued before the request.
         case .statistics(let topics, let reply):
             write(written)
-            let now = clocks().wall
-            reply(topics.map { log.statistics(of: $0.name, generation: $0.generation, at: now) })
+            statistics.advance(StatisticsRead(topics), in: &log, at: clocks().wall, reply: reply)
         case .scan(let scan, let reply): reads.add(.journal(scan, reply))
         case .ring(let read, let reply):
             write(written)
@@ -278,9 +283,8 @@ struct LogLoop: ~Copyable {
             log.failed(error)
             fail(error)
         case .compacted(let outcome):
-            isCompacting = false
-            runCompactionStep { log throws(StorageError) in try log.completeCompaction(outcome) }
-            writeRepairs()
+            compactionOutcome = outcome
+            completeCompactionIfReady()
         case .diskRead(let outcome, let readClass):
             reads.diskReadEnded(readClass)
             complete(outcome)
@@ -398,6 +402,15 @@ struct LogLoop: ~Copyable {
             }
         }
         surveys = waiting
+    }
+
+    /// Continues the queued requests for statistics, for about ``readTimeLimit``.
+    private mutating func answerStatistics() {
+        guard !statistics.isEmpty else { return }
+        let start = clocks()
+        repeat {
+            statistics.advanceNext(in: &log, at: start.wall)
+        } while !statistics.isEmpty && clocks().monotonic < start.monotonic + Self.readTimeLimit
     }
 
     /// Starts one queued read after another. Stops when an urgent command arrives, or after ``readTimeLimit``. If a
@@ -559,6 +572,14 @@ struct LogLoop: ~Copyable {
         return ticket
     }
 
+    /// Applies the result of the compaction thread, unless the log would first have to finish its pending removals.
+    private mutating func completeCompactionIfReady() {
+        guard !log.hasPendingRemovals || isClosing, let outcome = compactionOutcome.take() else { return }
+        isCompacting = false
+        runCompactionStep { log throws(StorageError) in try log.completeCompaction(outcome) }
+        writeRepairs()
+    }
+
     /// Runs a compaction step and reports its result.
     private mutating func runCompactionStep(_ body: (inout Log) throws(StorageError) -> CompactionSummary) {
         do {
@@ -579,6 +600,7 @@ struct LogLoop: ~Copyable {
     }
 
     private mutating func shutDown() {
+        while !statistics.isEmpty { answerStatistics() }
         if !hasFailed {
             do {
                 try log.close()

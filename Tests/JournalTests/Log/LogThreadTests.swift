@@ -193,6 +193,28 @@ struct LogThreadTests {
         thread.close()
     }
 
+    @Test("answers other requests while it drops the messages that exceed a retention")
+    func dropsInSteps() throws {
+        var (author, limits) = (Author(), LogSettings())
+        limits.skipLimit = 10
+        var log = try Log.open(storage, settings: limits).log
+        try log.store([author.creation()] + (0..<500).map { _ in author.message() })
+        let thread = LogThread(
+            log: log, storage: storage, clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, observer: notices
+        )
+        let change = author.change(retention: Retention(messages: 1), time: 2_000)
+        let answers = DiskMailbox<[UInt64]>()
+        // The log's thread queues these itself, so that it receives them all at once.
+        thread.statistics(of: []) { _ in
+            thread.append([change])
+            for topics in [[news], []] { thread.statistics(of: topics) { answers.put($0.map(\.messages)) } }
+        }
+        var found = answers.drain(until: LinkClock.now() + testTimeout)
+        if found.count < 2 { found += answers.drain(until: LinkClock.now() + testTimeout) }
+        #expect(found == [[], [1]])
+        thread.close()
+    }
+
     @Test("lets a read wait for its records, and fails it when the log closes first")
     func waiting() throws {
         var author = Author()

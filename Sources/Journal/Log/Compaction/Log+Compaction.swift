@@ -44,6 +44,9 @@ extension Log {
 
     /// Completes a compaction: deletes the segments that hold no retained messages. If the compaction wrote a new file
     /// for a segment, that file replaces the old one.
+    ///
+    /// This first finishes the pending removals without a break. To avoid that, wait until ``hasPendingRemovals`` is
+    /// false.
     package mutating func completeCompaction(_ outcome: CompactionOutcome) throws(StorageError) -> CompactionSummary {
         var done = CompactionSummary()
         try completeCompaction(outcome, into: &done)
@@ -54,6 +57,7 @@ extension Log {
         _ outcome: CompactionOutcome, into done: inout CompactionSummary
     ) throws(StorageError) {
         compaction.markIdle()
+        finishRemovals()
         let ticket = outcome.ticket
         if outcome.hasCheckpoint, let (sync, name, _) = ticket.checkpoint {
             markDurable(sync)
@@ -80,12 +84,13 @@ extension Log {
             && !reserve.isShortOfSpace
     }
 
-    /// Starts a compaction that writes an owed checkpoint; nil if none is owed or a compaction is running. Use the
-    /// ticket like one from ``beginCompaction(at:)``.
+    /// Starts a compaction that writes an owed checkpoint; nil if none is owed, a compaction is running or removals are
+    /// pending. Use the ticket like one from ``beginCompaction(at:)``.
     ///
     /// This applies no retention limits. On a node that catches up, they may have long been replaced.
     package mutating func beginCheckpoint() -> CompactionTicket? {
-        guard owesCheckpoint, failure == nil, !compaction.isRunning, let ticket = nextCompaction() else { return nil }
+        guard owesCheckpoint, failure == nil, !compaction.isRunning, !hasPendingRemovals, let ticket = nextCompaction()
+        else { return nil }
         compaction.start()
         return ticket
     }

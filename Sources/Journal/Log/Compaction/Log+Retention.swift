@@ -21,6 +21,11 @@ extension Retention {
         UInt64(count) > messages ?? .max || size > bytes ?? .max
     }
 
+    /// The time of the oldest message that may stay, in milliseconds since 1970.
+    func oldestMilliseconds(at now: WallTime) -> Int64 {
+        seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
+    }
+
     /// Whether any limit is lower than in `other`.
     fileprivate func hasLowerLimit(than other: Retention) -> Bool {
         (messages ?? .max) < (other.messages ?? .max) || (bytes ?? .max) < (other.bytes ?? .max)
@@ -39,20 +44,15 @@ extension Log {
         return !budget.isExhausted
     }
 
-    /// Applies the limits of the given definition, however many messages this drops.
-    mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime) {
-        var budget = SkipBudget(limit: .max)
-        enforceRetention(of: definition, at: now, budget: &budget)
-    }
-
-    /// Applies the limits of the given definition until the budget runs out. A memory topic is small, and ignores the
-    /// budget.
+    /// Completes the topic's pending cut (``PendingRemovals``), and then applies the limits of the given definition.
+    /// Stops when the budget runs out. A memory topic is small, and ignores the budget.
     mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime, budget: inout SkipBudget) {
         let retention = definition.settings.retention
-        guard retention != .unlimited, definition.kind == .stream else { return }
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
+        continueCut(of: key, budget: &budget)
+        guard retention != .unlimited, definition.kind == .stream else { return }
         var dropped = DeadBytes()
-        let oldest = retention.seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
+        let oldest = retention.oldestMilliseconds(at: now)
         // A topic with a single message can have a compact index, which the code below would expand to a full one.
         // Avoid that by returning early if the message is within the retention limits.
         if let (time, size) = topics.singleMessage(of: key),
@@ -96,8 +96,8 @@ extension Log {
         else { return }
         // Messages that have overtaken the change may belong to still later settings.
         guard newest <= time else { return }
-        if isRaised, isNextRevision { enforceRetention(of: before, at: min(now, time.wall)) }
-        enforceRetention(of: after, at: min(now, time.wall))
+        if isRaised, isNextRevision { cut(to: before, at: min(now, time.wall)) }
+        cut(to: after, at: min(now, time.wall))
     }
 
     /// A change counts as late if its time differs from this node's clock by this much.

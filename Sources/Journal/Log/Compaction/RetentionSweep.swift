@@ -15,6 +15,10 @@ package struct RetentionSweep: Sendable {
 extension Log {
     /// Performs the next step of a sweep. Returns false if the sweep was already complete.
     package mutating func advance(_ sweep: inout RetentionSweep, at now: WallTime) -> Bool {
+        guard !hasPendingRemovals else {
+            continueRemovals()
+            return true
+        }
         var definitions = sweep.definitions
         if let positions = definitions.next(among: registry.entries.count) {
             var budget = SkipBudget(limit: settings.skipLimit)

@@ -35,10 +35,10 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         // If the index has changed, the rest of the page may not fit what the read has collected. The read then starts
-        // again. It does not pause this time, because the index could keep changing.
+        // again. Once it has applied the retention, it does not pause this time, because the index could keep changing.
         let restarts = pause?.progress.map { isOutdated($0, of: key) } ?? false
         let resumed = restarts ? nil : pause?.progress
-        var drops = SkipBudget(limit: restarts ? .max : dropLimit(after: pause))
+        var drops = SkipBudget(limit: dropLimit(since: pause?.appendedThrough ?? appendedThrough))
         // A read that has begun its page skips the retention, which would change the index under it.
         guard resumed != nil || enforceRetention(on: key, at: now, budget: &drops) else {
             return pausedTicket(nil, skipCount: drops.used)
@@ -80,13 +80,6 @@ extension Log {
 
     private func isOutdated(_ progress: ReadProgress, of key: TopicGeneration) -> Bool {
         progress.version != IndexVersion(of: topics[key] ?? topics.empty, through: progress.reached)
-    }
-
-    /// How many messages one step may drop. Each record that was appended during the pause adds one, so that the topic
-    /// shrinks from step to step however fast it receives messages.
-    private func dropLimit(after pause: PageTicket.Pause?) -> Int {
-        let appended = appendedThrough.subtractingWithSaturation(pause?.appendedThrough ?? appendedThrough)
-        return Int(clamping: appended.addingWithSaturation(UInt64(clamping: settings.skipLimit)))
     }
 
     /// Performs one step of a read. Returns the page without its messages, or nil if the read must pause.
@@ -171,15 +164,6 @@ extension Log {
     private func isLacking(_ ticket: PageTicket, of read: TopicRead) -> Bool {
         if case .row = read.mode { return ticket.items.isEmpty }
         return ticket.page.gaps.contains { $0.reason == .lost }
-    }
-
-    /// The number and size of a topic's retained messages.
-    package mutating func statistics(of name: TopicName, generation: UInt32, at now: WallTime) -> TopicStatistics {
-        let key = TopicGeneration(name: name, generation: generation)
-        var budget = SkipBudget(limit: .max)
-        _ = enforceRetention(on: key, at: now, budget: &budget)
-        guard let topic = topics[key] else { return TopicStatistics(messages: 0, bytes: 0) }
-        return TopicStatistics(messages: UInt64(topic.count), bytes: topic.bytes, isRestricted: topic.rows.isRestricted)
     }
 
     private func forgottenPartitions(in start: ReadStart, generation: UInt32, of topic: MessageIndex) -> [Partition] {
