@@ -287,6 +287,45 @@ struct SkippingTests {
         #expect(!page.more)
     }
 
+    @Test("skips runs of expired messages for a read by message number", arguments: [false, true])
+    mutating func numbered(isBackward: Bool) throws {
+        var log = try open()
+        let oldest = [author.creation(), author.message(time: 999)]
+        try log.store(oldest + expired(1_000..<9_000))
+        try log.store([author.message(time: 9_000)])
+        let mode = NumberedRead(start: isBackward ? .newest : .oldest, isBackward: isBackward, through: 0)
+        let (page, skips) = try perform(request(.numbered(mode), limit: 2), in: &log)
+        #expect(page.times == [999, 9_000])
+        #expect(skips.reduce(0, +) < 1_200)
+    }
+
+    @Test(
+        "returns the same messages and gaps by message number as one by one", arguments: 1...20 as ClosedRange<UInt64>)
+    mutating func numberedLikeFollowing(seed: UInt64) throws {
+        var random = RandomSource(seed: seed)
+        var records = [author.creation()]
+        for time: UInt64 in 1_000..<4_000 {
+            let origin = [Origin.first, .second, .third][Int.random(in: 0..<3, using: &random)]
+            let chance = Int.random(in: 0..<600, using: &random)
+            let id = chance < 4 ? "id \(time / 500)" : nil
+            let message = author.message(origin, time: time, expiry: chance < 6 ? nil : 10_000, id: id)
+            // A message that is left out makes a gap.
+            if chance != 6 { records.append(message) }
+        }
+        var log = try open(skipLimit: .max)
+        try log.store(records)
+        for limit in [1, 3, 1_000] {
+            let mode = NumberedRead(start: .cursor(Cursor()), isBackward: false, through: 0)
+            let page = try perform(request(.numbered(mode), limit: limit), in: &log).page
+            let expected = try log.follow(limit: limit, at: .at(20_000))
+            #expect(page.sequences == expected.sequences, "seed \(seed)")
+            #expect(page.gaps == expected.gaps && page.cursor == expected.cursor, "seed \(seed)")
+            let backward = NumberedRead(start: .newest, isBackward: true, through: 0)
+            let newest = try perform(request(.numbered(backward), limit: limit), in: &log).page
+            #expect(newest.sequences == Array(try log.follow(at: .at(20_000)).sequences.suffix(limit)), "seed \(seed)")
+        }
+    }
+
     @Test("ends a page of history at the same time in all partitions")
     mutating func historyCursor() throws {
         var log = try open()

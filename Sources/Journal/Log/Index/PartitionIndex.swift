@@ -239,19 +239,24 @@ struct PartitionIndex: Sendable {
             })
     }
 
-    /// How many entries ``skipUnshown(in:backward:at:budget:)`` passes for one unit of its budget.
-    private static let skipsPerUnit = 32
+    /// How many entries ``skipUnshown(in:backward:hiding:at:budget:)`` passes for one unit of its budget.
+    static let skipsPerUnit = 32
 
-    /// Skips entries that history does not show, without unpacking them. Stops at a damaged entry, which the reader
-    /// must report. Also stops at an entry that is not compressed yet.
+    /// Skips expired and hidden entries, without unpacking them. Stops at a damaged entry, which the reader must
+    /// report. Also stops at an entry that is not compressed yet.
     ///
-    /// - Parameter backward: whether to begin at the end of `range`, instead of at its start.
+    /// - Parameters:
+    ///   - backward: whether to begin at the end of `range`, instead of at its start.
+    ///   - hidden: the flag that hides an entry from this reader.
     /// - Returns: the skipped entries.
-    func skipUnshown(in range: Range<Int>, backward: Bool, at now: WallTime, budget: inout SkipBudget) -> Range<Int> {
+    func skipUnshown(
+        in range: Range<Int>, backward: Bool, hiding hidden: Entry.Flags = .hiddenFromHistory, at now: WallTime,
+        budget: inout SkipBudget
+    ) -> Range<Int> {
         let (time, columns) = (Entry.column(ofExpiry: now.milliseconds), (Entry.Column.expiry, Entry.Column.flags))
         func isSkipped(expiry: UInt64, flags: UInt64) -> Bool {
             let flags = Entry.Flags(rawValue: UInt8(truncatingIfNeeded: flags))
-            return !flags.contains(.damaged) && (expiry <= time || flags.contains(.hiddenFromHistory))
+            return !flags.contains(.damaged) && (expiry <= time || flags.contains(hidden))
         }
         func isExpired(_ block: PackedBlock) -> Bool { Self.isExpiredAndUndamaged(block, at: now) }
         let reach = min(budget.remaining, count) * Self.skipsPerUnit

@@ -98,16 +98,19 @@ struct MessageNumbers {
         while let index = next.indices.filter({ next[$0] > 0 }).max(by: { last($0).sequence < last($1).sequence }) {
             let entry = last(index)
             if !entry.isExpired(at: now), entry.flags.isDisjoint(with: [.hiddenFromSubscribers, .damaged]) {
-                guard limits.hasRoom(for: topic.pageCost(of: entry)) else { break }
+                guard limits.hasRoom(for: topic.pageCost(of: entry)) else { return cursor(at: entry.sequence) }
                 limits.countMessage(topic.pageCost(of: entry))
                 search.count += 1
             } else if budget.isExhausted {
                 search.cursor = topic.cursor(before: next)
                 return nil
             } else {
-                budget.spend()
+                let run = topic.partitions[index].skipUnshown(
+                    in: 0..<next[index], backward: true, hiding: .hiddenFromSubscribers, at: now, budget: &budget)
+                // The code below passes the run's oldest entry.
+                if run.isEmpty { budget.spend() } else { next[index] = run.lowerBound + 1 }
             }
-            search.oldest = entry.sequence
+            search.oldest = min(search.oldest, last(index).sequence)
             next[index] -= 1
         }
         return cursor(at: search.oldest - 1)

@@ -15,6 +15,13 @@ struct SubscriberReader {
     private(set) var isOutOfBudget = false
     private var walks: [Walk] = []
     private var page = TopicPage()
+    /// How many more unshown entries the reader passes one by one before it looks for a run again.
+    private var singleSteps = 0
+
+    /// How far the reader looks ahead for a run in each partition, in units of the ``SkipBudget``.
+    private static let lookahead = 128
+    /// Looking for a run costs about as much as passing this many entries one by one.
+    private static let runCost = 128
 
     /// The progress in one partition.
     private struct Walk {
@@ -41,6 +48,29 @@ struct SubscriberReader {
             cursor.advance(entries.partition, to: offset)
             next += 1
             entry = next < entries.count ? entries[next] : nil
+        }
+
+        /// The local sequence number of the next entry that is shown, is damaged or follows a gap. If none is within
+        /// the budget, the result is that of an earlier entry.
+        func endOfRun(at now: WallTime, budget: SkipBudget) -> UInt64 {
+            var budget = budget
+            let run = entries.skipUnshown(
+                in: next..<entries.count, backward: false, hiding: .hiddenFromSubscribers, at: now, budget: &budget)
+            var length = run.count
+            while length > 0, entries[next + length - 1].offset != seen.addingWithSaturation(UInt64(length)) {
+                length /= 2
+            }
+            return next + length < entries.count ? entries[next + length].sequence : .max
+        }
+
+        /// Marks the entries before a local sequence number as handled, and returns how many they are.
+        mutating func skip(to sequence: UInt64, _ cursor: inout Cursor) -> Int {
+            let count = entries.firstIndex { $0.sequence >= sequence } - next
+            guard count > 0 else { return 0 }
+            next += count - 1
+            entry = entries[next]
+            advance(&cursor)
+            return count
         }
     }
 
@@ -104,6 +134,7 @@ struct SubscriberReader {
                     (page.more, isOutOfBudget) = (true, true)
                     break
                 }
+                if !limits.mayEndEarly, skipRun(budget: &budget) { continue }
                 budget.spend()
                 reportGap(of: index, before: entry.offset)
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
@@ -118,6 +149,27 @@ struct SubscriberReader {
             reportGap(of: index, before: walk.entry?.offset ?? walk.entries.head + 1)
         }
         return page
+    }
+
+    /// Moves past the next expired or hidden entries of all partitions, without unpacking them. Returns whether it has
+    /// moved.
+    ///
+    /// All partitions stop at the same local sequence number. Otherwise the cursor could pass a hidden copy of a
+    /// message whose first copy is still to be read, and the reader would take the message for a duplicate.
+    private mutating func skipRun(budget: inout SkipBudget) -> Bool {
+        let units = min(budget.remaining / walks.count, Self.lookahead)
+        guard singleSteps == 0, units > 0 else {
+            singleSteps = max(0, singleSteps - 1)
+            return false
+        }
+        var end = through.addingWithSaturation(1)
+        for walk in walks { end = min(end, walk.endOfRun(at: now, budget: SkipBudget(limit: units))) }
+        var count = 0
+        for index in walks.indices { count += walks[index].skip(to: end, &page.cursor) }
+        if count < PartitionIndex.skipsPerUnit { singleSteps = Self.runCost }
+        budget.spend((count + PartitionIndex.skipsPerUnit - 1) / PartitionIndex.skipsPerUnit)
+        if count > 0 { page.reached = end - 1 }
+        return count > 0
     }
 
     /// Finds the partition whose next message has the lowest local sequence number, and returns its index in `walks`.
