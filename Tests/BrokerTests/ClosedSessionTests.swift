@@ -51,6 +51,8 @@ struct ClosedSessionTests {
         bench.send(.follow("t/new"), from: other)
         bench.runUntilIdle()
         #expect(Array(bench.lists.values) == [[other]] && bench.freed == [client])
-        #expect(bench.shard.subscriberCounts == [topic("t/new"): 1])
+        var walk = SubscriberCountWalk()
+        let counts = bench.shard.subscriberCounts(continuing: &walk)
+        #expect(counts == [topic("t/new"): 1] && walk.isComplete)
     }
 }

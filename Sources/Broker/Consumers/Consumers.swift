@@ -11,7 +11,7 @@ package final class Consumers {
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
     /// The number of consumers that use each filter. These numbers could be computed from `ofFilters`, but that would
     /// be slower, because the tree sorts its entries during iteration.
-    private var countsOfFilters: [TopicFilter: UInt64] = [:]
+    private(set) var countsOfFilters = CompactDictionary<TopicFilter, UInt64>()
     /// The total number of filters of all consumers. A filter counts once for each consumer that uses it.
     package private(set) var filterCount = 0
     /// How many of the filters in ``filterCount`` have a wildcard.
@@ -92,18 +92,6 @@ package final class Consumers {
     }
 
     private func noteChange() { (lastReceivers, version) = (nil, version + 1) }
-
-    /// The number of subscriptions that match each topic. To bound the work, the method checks at most `limit` topic
-    /// names against wildcards. The counts can therefore miss some wildcard subscriptions.
-    package func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
-        var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
-        for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {
-            let portion = topics.portion(matching: filter, after: nil, limit: left)
-            for name in portion.names { counts[name, default: 0] += count }
-            if filter.exact == nil { left -= 1 + portion.count }
-        }
-        return counts
-    }
 
     /// How many connections and consumers on this event loop receive a topic's messages. A consumer group counts once,
     /// on the loop that runs its dispatcher.

@@ -69,10 +69,9 @@ extension Shard {
         consumers.subscriberCount(of: name, among: context.topics)
     }
 
-    /// The number of this loop's connections that receive each topic's messages. Topics without any are left out.
-    package var subscriberCounts: [TopicName: UInt64] {
-        context.topics.followerCounts.merging(
-            consumers.counts(among: context.topics, limit: context.settings.topics.namesPerTurn), uniquingKeysWith: +)
+    /// The next part of the numbers of this loop's connections that receive each topic's messages.
+    package func subscriberCounts(continuing walk: inout SubscriberCountWalk) -> [TopicName: UInt64] {
+        walk.nextPart(of: context.topics, consumers, limit: context.settings.topics.namesPerTurn)
     }
 
     /// How many subscriptions are live on this loop.

@@ -183,8 +183,6 @@ package final class FrontLoop {
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }
 
-    var subscriberCounts: [TopicName: UInt64] { shard.subscriberCounts }
-
     var occupiedTopics: [TopicName: Int] { shard.occupiedTopics }
 
     func groups(of topic: TopicName?, limit: Int) -> [GroupSummary] {

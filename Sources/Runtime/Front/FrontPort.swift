@@ -237,7 +237,21 @@ package final class FrontPort: MailboxReader {
     }
 
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
-    package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
+    package func subscriberCounts() async -> [TopicName: UInt64] {
+        var counts: [TopicName: UInt64] = [:]
+        var walk = SubscriberCountWalk()
+        while !walk.isComplete {
+            let step = await ask { [walk] loop -> (counts: [TopicName: UInt64], walk: SubscriberCountWalk) in
+                var walk = walk
+                let counts = loop.shard.subscriberCounts(continuing: &walk)
+                return (counts, walk)
+            }
+            guard let step else { return [:] }
+            counts.merge(step.counts, uniquingKeysWith: +)
+            walk = step.walk
+        }
+        return counts
+    }
 
     /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option
     /// ``OccupancyOptions/counted`` are included. Topics without such subscriptions are omitted.

@@ -58,16 +58,31 @@ struct ConsumersPartTests {
         #expect(found == [[1], [1, 2], [2], []])
     }
 
-    @Test("count their subscriptions for each topic, and skip only wildcards when the work is limited")
+    @Test("count their subscriptions for each topic")
     func counts() {
         let topics = Topics(streams: ["a/b", "a/c", "d"])
         let first = add(1, reading: "a/b", "a/+")
         add(2, reading: "a/+", "missing")
         #expect(consumers.filterCount == 4 && consumers.wildcardCount == 2)
-        #expect(consumers.counts(among: topics, limit: 100) == [topic("a/b"): 3, topic("a/c"): 2])
-        #expect(consumers.counts(among: topics, limit: 0) == [topic("a/b"): 1])
+        #expect(countParts(among: topics, limit: 100) == [[topic("a/b"): 3, topic("a/c"): 2]])
         consumers.remove(filter("a/+"), of: first)
         #expect(consumers.filterCount == 3 && consumers.wildcardCount == 1)
-        #expect(consumers.counts(among: topics, limit: 100) == [topic("a/b"): 2, topic("a/c"): 1])
+        #expect(countParts(among: topics, limit: 100) == [[topic("a/b"): 2, topic("a/c"): 1]])
+    }
+
+    @Test("count their subscriptions in parts, and skip only wildcards when the work is limited")
+    func countsInParts() {
+        let topics = Topics(streams: ["a/b", "a/c", "d"])
+        add(1, reading: "a/+", "#", "d", "a/b")
+        add(2, reading: "d")
+        let expected: [[TopicName: UInt64]] = [[topic("a/b"): 1, topic("a/c"): 1], [topic("d"): 2, topic("a/b"): 1]]
+        #expect(countParts(among: topics, limit: 2) == expected)
+    }
+
+    private func countParts(among topics: Topics, limit: Int) -> [[TopicName: UInt64]] {
+        var walk = SubscriberCountWalk()
+        var parts: [[TopicName: UInt64]] = []
+        while !walk.isComplete { parts.append(walk.nextPart(of: topics, consumers, limit: limit)) }
+        return parts
     }
 }
