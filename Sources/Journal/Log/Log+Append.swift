@@ -279,7 +279,7 @@ extension Log {
     mutating func dropIfEnded(_ key: TopicGeneration) {
         guard key.generation <= registry.ended(key.name), let index = topics.removeValue(forKey: key) else { return }
         if let ring = index.ring { ringUsage.subtract(ring.bytes, owner: ring.owner) }
-        markDead(index)
+        discard(index)
     }
 
     /// Subtracts the size of a dropped message from the `liveBytes` of its segment.

@@ -8,6 +8,8 @@ private struct ScanProgress {
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan returns only the records before the damage.
     var suspect: UInt32?
+    /// Whether the scan has stopped at a message that a pending removal may be about to drop.
+    var awaitsRemoval = false
 }
 
 extension Log {
@@ -21,9 +23,10 @@ extension Log {
     /// Reads the records that one node process (origin) wrote, in log order. The result also lists the requested
     /// records that the log no longer holds.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
-        try chunk(for: scan) { [storage] segment, position, length throws(StorageError) in
+        finishRemovals()
+        return try perform(scan) { [storage] segment, position, length throws(StorageError) in
             try SegmentStep(of: segment, at: position, length: length, in: storage)
-        }
+        }.chunk
     }
 
     /// Like ``scan(_:)``, but reads from `buffer` instead of the disk, and stops at the end of the buffer. If the
@@ -31,22 +34,23 @@ extension Log {
     package mutating func scan(_ scan: JournalRead, from buffer: ScanBuffer?) throws(StorageError) -> ScanOutcome {
         var ticket: ScanTicket?
         var hasStarted = false
-        let chunk = try chunk(for: scan) { segment, position, length in
+        let progress = try perform(scan) { segment, position, length in
             let step = buffer?.step(of: segment, at: position, length: length)
             if step == nil, !hasStarted { ticket = ScanTicket(segment: segment, position: position, scan: scan) }
             hasStarted = true
             return step
         }
-        return ticket.map(ScanOutcome.needsDisk) ?? .chunk(chunk)
+        if let ticket { return .needsDisk(ticket) }
+        return progress.awaitsRemoval && progress.chunk.items.isEmpty ? .awaitsRemoval : .chunk(progress.chunk)
     }
 
     /// A function that reads a part of a segment. If it returns nil, the scan stops before that part.
     private typealias StepSource = (Segment, _ position: Int, _ length: Int) throws(StorageError) -> SegmentStep?
 
-    private mutating func chunk(for scan: JournalRead, from source: StepSource) throws(StorageError) -> JournalChunk {
+    private mutating func perform(_ scan: JournalRead, from source: StepSource) throws(StorageError) -> ScanProgress {
         let progress = try read(scan, from: source)
         if let number = progress.suspect, repairs.isEnabled { markSuspect(number) }
-        return progress.chunk
+        return progress
     }
 
     private func read(_ scan: JournalRead, from source: StepSource) throws(StorageError) -> ScanProgress {
@@ -132,8 +136,8 @@ extension Log {
     /// Adds a record to the scan's result. If earlier records are missing from the log, the result first lists them as
     /// absent.
     ///
-    /// Returns false if the scan must stop: the result is full, the requested range has ended, or earlier records are
-    /// awaiting repair.
+    /// Returns false if the scan must stop: the result is full, the requested range has ended, earlier records are
+    /// awaiting repair, or the log is cutting the record's topic.
     private func addRecord(
         _ sequenced: Sequenced, of scan: JournalRead, into progress: inout ScanProgress, left: inout Int
     ) -> Bool {
@@ -149,6 +153,9 @@ extension Log {
             progress.chunk.isAtEnd = true
             return false
         }
+        // The peer would keep a message that is about to be dropped here, if the retention has been raised since.
+        progress.awaitsRemoval = isCuttingTopic(of: record)
+        guard !progress.awaitsRemoval else { return false }
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {

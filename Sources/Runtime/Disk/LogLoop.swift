@@ -439,6 +439,7 @@ struct LogLoop: ~Copyable {
             switch try log.scan(scan, from: buffer) {
             case .chunk(let chunk): reply(.success(chunk))
             case .needsDisk(let ticket): reads.start(.scan(ticket, scan, reply))
+            case .awaitsRemoval: reads.add(.journal(scan, reply, buffer))
             }
         } catch {
             reply(.failure(error))

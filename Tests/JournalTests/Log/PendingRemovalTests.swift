@@ -77,6 +77,26 @@ struct PendingRemovalTests {
         #expect(try recovered.follow().times == Self.kept)
     }
 
+    @Test("keeps a peer from getting the messages that it is about to drop")
+    mutating func scan() throws {
+        var log = try filledLog(Retention(messages: 100))
+        try log.store([author.change(retention: .unlimited, time: 3_000)])
+        let none = [UInt64](repeating: 0, count: Slot.count)
+        var next = JournalRead(origin: .second, from: 1, after: none, byteLimit: 1)
+        var buffer: ScanBuffer?
+        var first: Int64?
+        for _ in 0..<100 where first == nil {
+            switch try log.scan(next, from: buffer) {
+            case .needsDisk(let ticket): buffer = try ticket.perform(on: storage)
+            case .awaitsRemoval: log.continueRemovals()
+            case .chunk(let chunk):
+                for case .record(let record) in chunk.items { first = record.time.wall.milliseconds }
+                next = JournalRead(origin: .second, from: chunk.next, after: none, byteLimit: 1)
+            }
+        }
+        #expect(first == 2_001)
+    }
+
     @Test("frees the segments of a deleted topic in short steps")
     mutating func deletion() throws {
         var log = try filledLog()

@@ -3,7 +3,8 @@ import Model
 /// The index entries that still have to be removed because a topic was deleted or its retention was changed.
 ///
 /// One such request can remove millions of messages. So the log removes only a few at once, and the rest in steps.
-/// Readers cannot tell: a deleted topic's index is gone at once, and a read first completes its topic's cut.
+/// Readers cannot tell: a deleted topic's index is gone at once, a read first completes its topic's cut, and a scan for
+/// a peer waits for it.
 ///
 /// Until the removals are done, the segments count too many live bytes, and a checkpoint would bring messages back. So
 /// the log calls ``Log/finishRemovals()`` before it replaces or deletes a segment, or builds a checkpoint.
@@ -95,23 +96,31 @@ extension Log {
     var immediateLimit: Int { min(settings.skipLimit, 1_024) }
 
     /// Subtracts the messages of a deleted topic from the live bytes of their segments, now or in later steps.
-    mutating func markDead(_ topic: MessageIndex) {
-        // Recovery has no clients to serve, and must not keep the indexes of all deleted topics in memory.
-        guard topic.count <= immediateLimit || appendTime == nil else {
+    mutating func discard(_ topic: MessageIndex) {
+        // There is no `appendTime` during recovery, which must not keep the indexes of all deleted topics in memory.
+        if topic.count <= immediateLimit || appendTime == nil {
+            for partition in topic.partitions {
+                for number in 0..<partition.count { markDead(partition[number]) }
+            }
+        } else {
             if !hasPendingRemovals { removals.lastStep = appendedThrough }
-            return removals.deleted += topic.partitions
+            removals.deleted += topic.partitions
         }
-        for partition in topic.partitions {
-            for number in 0..<partition.count { markDead(partition[number]) }
-        }
+    }
+
+    /// Whether the record is a message of a topic with an unfinished cut.
+    func isCuttingTopic(of record: Record) -> Bool {
+        guard !removals.cuts.isEmpty, let message = record.message else { return false }
+        return removals.cuts[TopicGeneration(name: message.topic, generation: message.generation)] != nil
     }
 
     /// Drops the messages that exceed the definition's retention at this time. If they are many, later steps drop most
     /// of them, whatever the retention is by then.
     mutating func cut(to definition: TopicDefinition, at now: WallTime) {
-        var budget = SkipBudget(limit: immediateLimit)
-        enforceRetention(of: definition, at: now, budget: &budget)
         let key = TopicGeneration(name: definition.name, generation: definition.generation)
+        // A ring buffer drops messages on its own, which a pending cut would not count.
+        var budget = SkipBudget(limit: topics.hasRing(key) ? .max : immediateLimit)
+        enforceRetention(of: definition, at: now, budget: &budget)
         guard budget.isExhausted, let topic = topics[key] else { return }
         if !hasPendingRemovals { removals.lastStep = appendedThrough }
         let earlier = removals.cuts[key]

@@ -35,7 +35,7 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         // If the index has changed, the rest of the page may not fit what the read has collected. The read then starts
-        // again. Once it has applied the retention, it does not pause this time, because the index could keep changing.
+        // again. This time it pauses only to apply the retention, because the index could keep changing.
         let restarts = pause?.progress.map { isOutdated($0, of: key) } ?? false
         let resumed = restarts ? nil : pause?.progress
         var drops = SkipBudget(limit: dropLimit(since: pause?.appendedThrough ?? appendedThrough))

@@ -47,4 +47,6 @@ package enum ScanOutcome: Sendable {
     /// The scan needs data from the disk. The caller must perform the read that the ticket describes, and then scan
     /// again with the result.
     case needsDisk(ScanTicket)
+    /// The next record's topic has pending removals. Scan again after ``Log/continueRemovals()``.
+    case awaitsRemoval
 }

@@ -166,7 +166,7 @@ struct SubscriberReader {
         for walk in walks { end = min(end, walk.endOfRun(at: now, budget: SkipBudget(limit: units))) }
         var count = 0
         for index in walks.indices { count += walks[index].skip(to: end, &page.cursor) }
-        if count < PartitionIndex.skipsPerUnit { singleSteps = Self.runCost }
+        if count < Self.runCost { singleSteps = Self.runCost }
         budget.spend((count + PartitionIndex.skipsPerUnit - 1) / PartitionIndex.skipsPerUnit)
         if count > 0 { page.reached = end - 1 }
         return count > 0
