@@ -137,6 +137,18 @@ struct TopicRuleTests {
         #expect(groups == [[], ["staff"], ["$app"], onUse ? [] : ["team"]])
     }
 
+    @Test("gives other users no more than a private default, whatever a protocol gives its channels")
+    func privateDefault() {
+        var (rule, settings, defaults) = (TopicRule(filter("rooms/#")), ShardSettings(), TopicDefaults())
+        (rule.owner, settings.defaultPermission, defaults.permission) = ("ann", .ownerOnly, .standard)
+        let access = AccessPolicy(roles: AccessPolicy.standard.roles, topicRules: [rule])
+        let bench = Bench(settings: settings, access: access)
+        var publish = Command.Publish(topic: topic("rooms/1"), payload: [0x31])
+        publish.createsTopic = defaults
+        bench.send(.publish(publish), from: bench.open(0, Principal(user: "ann", groups: ["staff"], roles: ["user"])))
+        #expect(bench.ledger.registry.topic(topic("rooms/1"))?.settings.permission == .ownerOnly)
+    }
+
     @Test("keeps others from creating a topic that only its owner may use")
     func closed() {
         let bench = bench { ($0.owner, $0.permission) = ("keeper", .ownerOnly) }

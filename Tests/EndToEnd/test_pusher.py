@@ -601,6 +601,16 @@ def test_a_private_default_mask_also_closes_a_topic_that_does_not_exist_yet(tmp_
         eventually("the event", lambda: ann.history("own/plans"))
 
 
+def test_an_early_subscription_ends_when_the_first_message_creates_a_private_topic(tmp_path, client):
+    settings = APPS + "  plans: {owner: ann, create-on-use: true}\npermission: owner\n"
+    with Cluster(1, *auth_flags(tmp_path, settings), token=ADMIN) as (node,), live(node, USER) as ann:
+        stranger = client(node, "shared")
+        stranger.subscribe("plans")
+        ann.publish("plans", "secret", ack="stored")
+        stranger.expect("pusher:subscription_error")
+        stranger.ping()
+
+
 def test_a_topic_that_is_older_than_the_app_does_not_open_its_private_channel(tmp_path, client):
     topic = "own/private-early"
     with Cluster(1, *auth_flags(tmp_path, "loops: 1\n"), token=ADMIN) as (node,):

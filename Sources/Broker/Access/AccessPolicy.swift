@@ -184,11 +184,11 @@ package struct AccessPolicy: Equatable, Sendable {
     /// nil if no reservation applies (see ``reservation(of:for:)``).
     func expectedChannel(_ name: TopicName, for principal: Principal, nodeDefault: PermissionMask) -> TopicDefinition? {
         guard let reservation = reservation(of: name, for: principal) else { return nil }
-        let (rule, mask) = (rule(for: name), reservation.channelPermission)
+        let (rule, groups, usual) = (rule(for: name), [reservation.owner], reservation.channelPermission)
+        let mask = rule?.permission(replacing: usual, groups: groups, nodeDefault: nodeDefault) ?? usual
         return TopicCreation(
-            name: name, kind: .stream, durability: .disk, owner: rule?.owner ?? reservation.owner,
-            groups: [reservation.owner],
-            settings: TopicSettings(permission: rule?.permission(replacing: mask, nodeDefault: nodeDefault) ?? mask)
+            name: name, kind: .stream, durability: .disk, owner: rule?.owner ?? reservation.owner, groups: groups,
+            settings: TopicSettings(permission: mask)
         ).preview
     }
 
@@ -464,7 +464,7 @@ extension Principal {
 
 extension String {
     /// Whether this is the name of a group that the node gives out, and that no token can claim.
-    fileprivate var isSystemGroup: Bool { utf8.first == UInt8(ascii: "$") }
+    var isSystemGroup: Bool { utf8.first == UInt8(ascii: "$") }
 }
 
 extension TopicRights {

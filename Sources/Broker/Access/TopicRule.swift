@@ -22,14 +22,15 @@ package struct TopicRule: Equatable, Sendable {
         self.filter = filter
     }
 
-    /// The mask of a new topic that would get `usual` without this rule.
+    /// The mask of a new topic with these groups that would get `usual` without this rule.
     ///
-    /// If the rule names only an owner and the node's default is private, guests get no more than that default.
-    /// Otherwise a Centrifugo client could open the owner's topic by using it first.
-    func permission(replacing usual: PermissionMask, nodeDefault: PermissionMask) -> PermissionMask {
+    /// If the rule names only an owner and the node's default is private, other users get no more than that default.
+    /// Otherwise a Centrifugo client could open the owner's topic by using it first. An application's group keeps its
+    /// rights, because they then need a signed grant.
+    func permission(replacing usual: PermissionMask, groups: [String], nodeDefault: PermissionMask) -> PermissionMask {
         if let permission { return permission }
         guard owner != nil, nodeDefault.isPrivate else { return usual }
-        return PermissionMask(
-            guest: usual.guest.intersection(nodeDefault.guest), owner: usual.owner, group: usual.group)
+        let group = groups.allSatisfy(\.isSystemGroup) ? usual.group : usual.group.intersection(nodeDefault.group)
+        return PermissionMask(guest: usual.guest.intersection(nodeDefault.guest), owner: usual.owner, group: group)
     }
 }

@@ -45,8 +45,8 @@ package final class TopicHandler {
         // belongs to, even if another user will own the topic.
         let isAdmin = context.access.isAdmin(session.principal)
         var groups = session.principal.groups(forTopicOf: isAdmin ? session.principal.user : defaultOwner)
-        // A reserved topic belongs to its application's group. But a creator who chooses a private mask means their
-        // own groups, unless the channel needs a signature.
+        // A reserved topic belongs to its application's group. If the creator chooses a private mask, the topic gets the
+        // creator's groups instead, unless the channel needs a signature.
         let choosesPrivacy = create.permission?.isPrivate == true && (isAdmin || defaultOwner == session.principal.user)
         if let reservation, reservation.needsSignature || !choosesPrivacy { groups = [reservation.owner] }
         var creation = TopicCreation(
@@ -56,7 +56,7 @@ package final class TopicHandler {
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? context.settings.defaultRetention : create.retention,
-                permission: create.permission ?? defaultPermission(rule: rule, reservation: reservation)))
+                permission: create.permission ?? defaultPermission(rule, reservation, groups: groups)))
         creation.mayWidenAccess =
             create.permission != nil
             && context.access.maskChangeRefusal(of: creation.preview, for: session.principal) == nil
@@ -153,12 +153,13 @@ package final class TopicHandler {
         if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, context.settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
+        let groups = reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner)
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk, owner: owner,
-            groups: reservation.map { [$0.owner] } ?? principal.groups(forTopicOf: owner),
+            groups: groups,
             settings: TopicSettings(
                 retention: retention ?? context.settings.defaultRetention,
-                permission: defaultPermission(rule: rule, reservation: reservation, channel: defaults?.permission)))
+                permission: defaultPermission(rule, reservation, groups: groups, channel: defaults?.permission)))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = context.access.refusal(of: action, on: name, creation.preview, for: principal) {
             throw refusal
@@ -184,13 +185,13 @@ package final class TopicHandler {
     ///
     /// - Parameter channel: the mask that the creator's protocol gives to its channels; nil if it has none.
     private func defaultPermission(
-        rule: TopicRule?, reservation: TopicReservation?, channel: PermissionMask? = nil
+        _ rule: TopicRule?, _ reservation: TopicReservation?, groups: [String], channel: PermissionMask? = nil
     ) -> PermissionMask {
         let nodeDefault = context.settings.defaultPermission
         let usual =
             reservation?.privatePermission ?? channel ?? reservation?.permission(nodeDefault: nodeDefault)
             ?? nodeDefault
-        return rule?.permission(replacing: usual, nodeDefault: nodeDefault) ?? usual
+        return rule?.permission(replacing: usual, groups: groups, nodeDefault: nodeDefault) ?? usual
     }
 
     func destroyTopic(
