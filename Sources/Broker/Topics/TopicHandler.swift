@@ -45,8 +45,8 @@ package final class TopicHandler {
         // belongs to, even if another user will own the topic.
         let isAdmin = context.access.isAdmin(session.principal)
         var groups = session.principal.groups(forTopicOf: isAdmin ? session.principal.user : defaultOwner)
-        // A reserved topic belongs to its application's group. If the creator chooses a private mask, the topic gets the
-        // creator's groups instead, unless the channel needs a signature.
+        // A reserved topic belongs to its application's group. If the creator chooses a private mask, the topic gets
+        // the creator's groups instead, unless the channel needs a signature.
         let choosesPrivacy = create.permission?.isPrivate == true && (isAdmin || defaultOwner == session.principal.user)
         if let reservation, reservation.needsSignature || !choosesPrivacy { groups = [reservation.owner] }
         var creation = TopicCreation(
