@@ -88,39 +88,60 @@ struct Checkpoint: Sendable {
             heads: heads, afterHeads: writer.bytes)
     }
 
-    static func decode(_ bytes: [UInt8]) throws(FormatError) -> Checkpoint {
-        let (content, found) = try ChecksummedFile.open(bytes, magic: magic, versions: 1...version)
-        var reader = ByteReader(content)
+    /// Reads and verifies a checkpoint. The result's `heads` are empty: read them from the ``StoredHeads`` if needed.
+    ///
+    /// The file can be many times larger than the node's memory, because it repeats names and groups that share their
+    /// memory in a running node. So it is read piece by piece.
+    static func read(_ name: String, in storage: any Storage) throws(LogError) -> (Checkpoint, StoredHeads) {
+        var file = try ChecksummedFileReader(name, in: storage, magic: magic, versions: 1...version)
+        let found = file.version
         var checkpoint = Checkpoint()
-        checkpoint.lastSequence = try reader.ordinal()
-        checkpoint.durable = LogLocation(segment: try reader.u64(), length: try reader.count(upTo: 1 << 40))
-        checkpoint.registry = try Registry.decode(
-            from: &reader, withDepartures: found > 1, withSchedules: found > 2, withPurges: found > 3)
-        checkpoint.vector = try VersionVector.decode(from: &reader)
-        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            let topic = try reader.topicName()
-            let origin = try reader.origin()
-            let generation = try reader.generation()
-            checkpoint.heads.append(
-                Head(
-                    topic: topic, partition: Partition(origin: origin, generation: generation),
-                    offset: try reader.ordinal(),
-                    droppedThrough: try reader.ordinal(), time: HybridTime(rawValue: try reader.u64())))
+        (checkpoint.lastSequence, checkpoint.durable) = try file.next { reader throws(FormatError) in
+            (try reader.ordinal(), LogLocation(segment: try reader.u64(), length: try reader.count(upTo: 1 << 40)))
         }
-        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            let origin = try reader.origin()
+        for _ in 0..<(try file.count()) { checkpoint.registry.merge(try file.next(TopicEntry.decode)) }
+        checkpoint.registry = try file.next { [topics = checkpoint.registry] reader throws(FormatError) in
+            var registry = topics
+            try registry.decodeAfterTopics(
+                from: &reader, withDepartures: found > 1, withSchedules: found > 2, withPurges: found > 3)
+            return registry
+        }
+        checkpoint.vector = try file.next(VersionVector.decode)
+        let heads = StoredHeads(file: file)
+        for _ in 0..<(try file.count()) { _ = try file.next(Head.init(from:)) }
+        for _ in 0..<(try file.count()) {
+            let origin = try file.next { reader throws(FormatError) in try reader.origin() }
             checkpoint.forgotten[origin.node] = origin.epoch
         }
-        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            checkpoint.lastTimes[try reader.origin()] = HybridTime(rawValue: try reader.u64())
+        for _ in 0..<(try file.count()) {
+            let (origin, time) = try file.next { reader throws(FormatError) in (try reader.origin(), try reader.u64()) }
+            checkpoint.lastTimes[origin] = HybridTime(rawValue: time)
         }
         if found > 6 {
-            for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-                checkpoint.holds.append(try NameHold(from: &reader))
-            }
+            for _ in 0..<(try file.count()) { checkpoint.holds.append(try file.next(NameHold.init(from:))) }
         }
-        try reader.requireEnd()
-        return checkpoint
+        try file.requireEnd()
+        return (checkpoint, heads)
+    }
+
+    /// The heads in a checkpoint's file. After a clean shutdown, the saved indexes replace them.
+    struct StoredHeads {
+        fileprivate let file: ChecksummedFileReader
+
+        func forEach(_ body: (Head) -> Void) throws(LogError) {
+            var file = file
+            for _ in 0..<(try file.count()) { body(try file.next(Head.init(from:))) }
+        }
+    }
+}
+
+extension Checkpoint.Head {
+    fileprivate init(from reader: inout ByteReader) throws(FormatError) {
+        topic = try reader.topicName()
+        partition = Partition(origin: try reader.origin(), generation: try reader.generation())
+        offset = try reader.ordinal()
+        droppedThrough = try reader.ordinal()
+        time = HybridTime(rawValue: try reader.u64())
     }
 }
 
@@ -186,7 +207,27 @@ struct EncodedCheckpoint: Sendable {
 /// The format of a file that is always written as a whole. A header precedes the content: a magic number (8
 /// bytes), the format version, the content's length and the content's CRC.
 enum ChecksummedFile {
-    private static let headerSize = 24
+    static let headerSize = 24
+
+    /// What a file's header says about its content.
+    struct Header {
+        let version: UInt8
+        let checksum: UInt32
+
+        /// - Parameter bytes: the file, or its start.
+        init(_ bytes: [UInt8], fileSize: Int, magic: [UInt8], versions: ClosedRange<UInt8>) throws(FormatError) {
+            guard bytes.count >= headerSize, fileSize >= headerSize else { throw .truncated }
+            guard Array(bytes[..<8]) == magic else { throw .invalid("the file's first bytes") }
+            var reader = ByteReader(bytes[8..<headerSize])
+            let found = try reader.u32()
+            guard let version = UInt8(exactly: found), versions.contains(version) else {
+                throw .unknownVersion(found: UInt8(clamping: found), known: versions.upperBound)
+            }
+            guard try reader.u64() == UInt64(fileSize - headerSize) else { throw .truncated }
+            self.version = version
+            checksum = try reader.u32()
+        }
+    }
 
     static func seal(_ content: [UInt8], magic: [UInt8], version: UInt8) -> [UInt8] {
         header(magic: magic, version: version, length: content.count, checksum: CRC32C.checksum(content)) + content
@@ -201,25 +242,12 @@ enum ChecksummedFile {
     }
 
     static func open(_ bytes: [UInt8], magic: [UInt8], version: UInt8) throws(FormatError) -> ArraySlice<UInt8> {
-        try open(bytes, magic: magic, versions: version...version).content
-    }
-
-    static func open(
-        _ bytes: [UInt8], magic: [UInt8], versions: ClosedRange<UInt8>
-    ) throws(FormatError) -> (content: ArraySlice<UInt8>, version: UInt8) {
-        guard bytes.count >= headerSize else { throw .truncated }
-        guard Array(bytes[..<8]) == magic else { throw .invalid("the file's first bytes") }
-        var reader = ByteReader(bytes[8..<headerSize])
-        let found = try reader.u32()
-        guard let version = UInt8(exactly: found), versions.contains(version) else {
-            throw .unknownVersion(found: UInt8(clamping: found), known: versions.upperBound)
-        }
-        guard try reader.u64() == UInt64(bytes.count - headerSize) else { throw .truncated }
+        let header = try Header(bytes, fileSize: bytes.count, magic: magic, versions: version...version)
         let content = bytes[headerSize...]
-        guard try reader.u32() == content.withUnsafeBytes({ CRC32C.checksum($0) }) else {
+        guard header.checksum == content.withUnsafeBytes({ CRC32C.checksum($0) }) else {
             throw .invalid("the checksum")
         }
-        return (content, version)
+        return content
     }
 
     /// Replaces a file atomically: after a crash, either the old or the new content is there.

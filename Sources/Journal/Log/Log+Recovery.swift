@@ -60,9 +60,12 @@ struct Recovery {
         for name in names where name.hasSuffix(".part") || name.hasPrefix(Log.backupPrefix) {
             try storage { storage throws(StorageError) in try storage.remove(name) }
         }
-        try restoreCheckpoint(names)
+        let heads = try restoreCheckpoint(names)
         try readLengths(names)
-        if try !restoreIndexes(names) { try readSegments(names) }
+        if try !restoreIndexes(names) {
+            try heads?.forEach { restore($0) }
+            try readSegments(names)
+        }
         if let salt = try newestSalt() { log.salt = salt }
         try makeDurable()
         do { try log.reserve.open(in: log.storage) } catch { throw .storage(error) }
@@ -115,15 +118,14 @@ struct Recovery {
         }
     }
 
-    /// Loads the newest undamaged checkpoint.
-    private mutating func restoreCheckpoint(_ names: [String]) throws(LogError) {
+    /// Loads the newest undamaged checkpoint, and returns its heads; nil if there is no such checkpoint.
+    private mutating func restoreCheckpoint(_ names: [String]) throws(LogError) -> Checkpoint.StoredHeads? {
         for name in names.filter(Checkpoint.isName).sorted().reversed() {
-            let bytes = try storage { storage throws(StorageError) in
-                try storage.read(name, at: 0, count: try storage.size(of: name))
-            }
             let checkpoint: Checkpoint
-            do { checkpoint = try Checkpoint.decode(bytes) } catch {
-                if case .unknownVersion = error { throw .format(file: name, error) }
+            let heads: Checkpoint.StoredHeads
+            do { (checkpoint, heads) = try Checkpoint.read(name, in: log.storage) } catch {
+                guard case .format(_, let cause) = error else { throw error }
+                if case .unknownVersion = cause { throw error }
                 recovered.damagedFiles.append(name)
                 continue
             }
@@ -135,16 +137,22 @@ struct Recovery {
             log.compaction.adopt(checkpoint: name, through: checkpoint.lastSequence)
             durable = checkpoint.durable
             for (origin, time) in checkpoint.lastTimes { log.epochs.observe(origin, at: time) }
-            for head in checkpoint.heads {
-                let key = TopicGeneration(name: head.topic, generation: head.partition.generation)
-                if log.topics[key] == nil { log.topics[key] = log.topics.empty }
-                log.topics[key]?.restore(
-                    PartitionIndex(
-                        partition: head.partition, head: head.offset, droppedThrough: head.droppedThrough,
-                        lastTime: head.time))
-            }
-            return
+            return heads
         }
+        return nil
+    }
+
+    private mutating func restore(_ head: Checkpoint.Head) {
+        let key = key(of: head.topic, generation: head.partition.generation)
+        if log.topics[key] == nil { log.topics[key] = log.topics.empty }
+        log.topics[key]?.restore(
+            PartitionIndex(
+                partition: head.partition, head: head.offset, droppedThrough: head.droppedThrough, lastTime: head.time))
+    }
+
+    /// The key of a topic's index. It shares the memory of its name with the registry.
+    func key(of name: TopicName, generation: UInt32) -> TopicGeneration {
+        TopicGeneration(name: log.registry.topic(name)?.name ?? name, generation: generation)
     }
 
     /// Loads the expected lengths of the closed segments.

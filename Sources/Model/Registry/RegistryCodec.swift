@@ -170,26 +170,32 @@ extension Registry {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             registry.merge(try TopicEntry.decode(from: &reader))
         }
+        try registry.decodeAfterTopics(
+            from: &reader, withDepartures: withDepartures, withSchedules: withSchedules, withPurges: withPurges)
+        return registry
+    }
+
+    /// Decodes the sections that follow the topics, and merges them into the registry.
+    package mutating func decodeAfterTopics(
+        from reader: inout ByteReader, withDepartures: Bool, withSchedules: Bool, withPurges: Bool
+    ) throws(FormatError) {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let node = NodeID(rawValue: try reader.u64())
             let member = MemberRecord(node: node, name: try reader.string())
-            registry.merge(member, stamp: try Stamp.decode(from: &reader))
+            merge(member, stamp: try Stamp.decode(from: &reader))
         }
-        guard withDepartures else { return registry }
+        guard withDepartures else { return }
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let departure = try DepartureRecord.decode(from: &reader)
-            registry.merge(departure, stamp: try Stamp.decode(from: &reader))
+            merge(departure, stamp: try Stamp.decode(from: &reader))
         }
-        guard withSchedules else { return registry }
+        guard withSchedules else { return }
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let change = try ScheduleChange.decode(from: &reader)
-            registry.merge(change, stamp: try Stamp.decode(from: &reader))
+            merge(change, stamp: try Stamp.decode(from: &reader))
         }
-        guard withPurges else { return registry }
-        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            registry.merge(try PurgeRecord.decode(from: &reader))
-        }
-        return registry
+        guard withPurges else { return }
+        for _ in 0..<(try reader.count(upTo: reader.remaining)) { merge(try PurgeRecord.decode(from: &reader)) }
     }
 }
 

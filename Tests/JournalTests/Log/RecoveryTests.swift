@@ -183,14 +183,25 @@ struct RecoveryTests {
         #expect(try Log.open(storage).recovered.registry == log.registry)
     }
 
-    @Test("reads a checkpoint that was written in several chunks")
+    @Test("reads a large checkpoint in small pieces")
     mutating func largeCheckpoint() throws {
         var log = try Log.open(storage).log
         let topics = (0..<3_000).map { TopicName.topic(String(repeating: "x", count: 240) + "\($0)") }
         try log.store(topics.flatMap { [author.creation($0), author.message(topic: $0)] })
         try log.writeCheckpoint()
-        let recovered = try Log.open(MemoryStorage(storage.contents.filter { $0.key != segment })).recovered
+        let copy = MemoryStorage(storage.contents.filter { $0.key != segment })
+        let recovered = try Log.open(copy).recovered
         #expect(recovered.damagedFiles.isEmpty && Set(recovered.heads.keys) == Set(topics))
+        #expect(copy.largestRead < 400_000)
+    }
+
+    @Test("reads a checkpoint in which one topic is larger than a piece of the file")
+    mutating func largeTopicInCheckpoint() throws {
+        var log = try Log.open(storage).log
+        try log.store([author.creation(owner: String(repeating: "x", count: 600_000)), author.message()])
+        try log.writeCheckpoint()
+        let recovered = try Log.open(MemoryStorage(storage.contents.filter { $0.key != segment })).recovered
+        #expect(recovered.registry == log.registry && recovered.heads.count == 1)
     }
 
     @Test("writes the topics of a checkpoint in small chunks")

@@ -30,6 +30,7 @@ package final class MemoryStorage: Storage {
         var appends = 0
         var largestAppend = 0
         var reads = 0
+        var largestRead = 0
         var requestedBytes = 0
         var syncs = 0
     }
@@ -40,6 +41,9 @@ package final class MemoryStorage: Storage {
 
     /// The most bytes that one call has tried to append.
     package var largestAppend: Int { state.withLock { $0.largestAppend } }
+
+    /// The most bytes that one read has asked for.
+    package var largestRead: Int { state.withLock { $0.largestRead } }
 
     // MARK: Storage
 
@@ -85,6 +89,7 @@ package final class MemoryStorage: Storage {
         state.withLock { $0.onRead.take() }?()
         return try access { state throws(StorageError) in
             state.reads += 1
+            state.largestRead = max(state.largestRead, count)
             state.requestedBytes &+= count
             if state.unreadable.contains(name) { throw .failed("input/output error") }
             let bytes = state.files[try state.file(name)]!.bytes

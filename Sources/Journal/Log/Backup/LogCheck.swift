@@ -13,9 +13,9 @@ package struct LogCheck: Sendable, Equatable {
     package init(_ storage: any Storage) throws(StorageError) {
         let names = try storage.list()
         for name in names where Checkpoint.isName(name) {
-            let bytes = try storage.read(name, at: 0, count: try storage.size(of: name))
-            do { _ = try Checkpoint.decode(bytes) } catch {
-                damage.append(LogHole(file: name, from: 0, to: bytes.count))
+            do { _ = try Checkpoint.read(name, in: storage) } catch {
+                if case .storage(let cause) = error { throw cause }
+                damage.append(LogHole(file: name, from: 0, to: try storage.size(of: name)))
             }
         }
         for sequence in names.compactMap({ SegmentFormat.firstSequence(in: $0) }).sorted() {

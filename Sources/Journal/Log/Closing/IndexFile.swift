@@ -151,8 +151,7 @@ extension Recovery {
             guard try isUnchanged(restored, names) else { return nil }
             for _ in 0..<(try head.count(upTo: .max)) {
                 guard var part = try parts.next() else { return nil }
-                let name = try part.topicName()
-                let key = TopicGeneration(name: name, generation: try part.generation())
+                let key = key(of: try part.topicName(), generation: try part.generation())
                 restored.topics[key] = try MessageIndex(from: &part, empty: restored.topics.empty)
             }
         } catch let error as StorageError {
