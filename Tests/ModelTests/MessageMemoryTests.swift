@@ -24,3 +24,23 @@ struct MessageMemoryTests {
         #expect(message.expiry == expiry && message.row == row && message.formerPayload == former)
     }
 }
+
+@Suite("The memory of a change to a topic")
+struct TopicChangeMemoryTests {
+    @Test("includes the names of the topic and its owner")
+    func names() throws {
+        let (name, owner) = (try TopicName(String(repeating: "t", count: 200)), String(repeating: "o", count: 10_000))
+        let changes: [TopicChange] = [
+            .created(
+                name, generation: 1, kind: .stream, durability: .disk, owner: owner, groups: [],
+                settings: TopicSettings()),
+            .changed(name, generation: 1, revision: 1, settings: TopicSettings(), owner: owner),
+            .destroyed(name, generation: 1),
+        ]
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let sizes = changes.map {
+            Record(origin: origin, slot: .system, position: 1, time: .zero, seen: 0, body: .topic($0)).payloadCount
+        }
+        #expect(sizes == [10_200, 10_200, 200])
+    }
+}

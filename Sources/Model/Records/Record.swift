@@ -18,7 +18,7 @@ package final class Record: Sendable {
     /// The memory used by the record's variable-size data, in bytes:
     /// - A message: its payload, its headers, and unusually long names and ids. A table row adds
     ///   ``Message/formerPayload`` and its access lists.
-    /// - A topic creation: the topic's groups.
+    /// - A change to a topic: the topic's name, and its owner and groups if the change has them.
     /// - A schedule creation: the schedule's action and its creator's rights.
     /// - Any other record: 0.
     package var payloadCount: Int { Int(storedPayloadCount) }
@@ -35,9 +35,9 @@ package final class Record: Sendable {
         fileprivate var memorySize: Int {
             switch self {
             case .message(let message): message.memorySize
-            case .topic(.created(_, _, _, _, _, let groups, _)): groups.memorySize
+            case .topic(let change): change.memorySize
             case .schedule(.created(let schedule)): schedule.memorySize
-            case .topic, .member, .departure, .schedule, .purge: 0
+            case .member, .departure, .schedule, .purge: 0
             }
         }
     }
@@ -239,6 +239,16 @@ package enum TopicChange: Sendable, Equatable {
     package var name: TopicName {
         switch self {
         case .created(let name, _, _, _, _, _, _), .changed(let name, _, _, _, _), .destroyed(let name, _): name
+        }
+    }
+
+    /// The memory for the names in the change, in bytes. An owner's name can be as long as a token.
+    fileprivate var memorySize: Int {
+        switch self {
+        case .created(let name, _, _, _, let owner, let groups, _):
+            name.text.utf8.count + owner.utf8.count + groups.memorySize
+        case .changed(let name, _, _, _, let owner): name.text.utf8.count + (owner?.utf8.count ?? 0)
+        case .destroyed(let name, _): name.text.utf8.count
         }
     }
 }
