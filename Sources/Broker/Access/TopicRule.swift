@@ -22,11 +22,13 @@ package struct TopicRule: Equatable, Sendable {
         self.filter = filter
     }
 
-    /// The mask of a new topic with these groups that would get `usual` without this rule.
+    /// The mask that this rule gives to a new topic. Without the rule, the topic would get `usual`.
     ///
     /// If the rule names only an owner and the node's default is private, other users get no more than that default.
     /// Otherwise a Centrifugo client could open the owner's topic by using it first. An application's group keeps its
-    /// rights, because they then need a signed grant.
+    /// rights, because on a user's topic they apply only to clients with a signed grant.
+    ///
+    /// - Parameter groups: the groups of the new topic.
     func permission(replacing usual: PermissionMask, groups: [String], nodeDefault: PermissionMask) -> PermissionMask {
         if let permission { return permission }
         guard owner != nil, nodeDefault.isPrivate else { return usual }

@@ -69,7 +69,7 @@ extension Shard {
         consumers.subscriberCount(of: name, among: context.topics)
     }
 
-    /// The next part of the numbers of this loop's connections that receive each topic's messages.
+    /// Counts this loop's subscribers for the next part of its topics. Call it until the walk is complete.
     package func subscriberCounts(continuing walk: inout SubscriberCountWalk) -> [TopicName: UInt64] {
         walk.nextPart(of: context.topics, consumers, limit: context.settings.topics.namesPerTurn)
     }

@@ -3,8 +3,10 @@ import Model
 /// The index entries that still have to be removed because a topic was deleted or its retention was changed.
 ///
 /// One such request can remove millions of messages. So the log removes only a few at once, and the rest in steps.
-/// Readers cannot tell: a deleted topic's index is gone at once, a read first completes its topic's cut, and a scan for
-/// a peer waits for it.
+/// The removal for a changed retention is called a *cut*.
+///
+/// Nobody can read the messages that are left. A deleted topic's index is gone at once. A read first completes its
+/// topic's cut, and a scan for a peer waits until the cut is complete.
 ///
 /// Until the removals are done, the segments count too many live bytes, and a checkpoint would bring messages back. So
 /// the log calls ``Log/finishRemovals()`` before it replaces or deletes a segment, or builds a checkpoint.
