@@ -114,8 +114,9 @@ def test_a_node_with_a_full_disk_starts_although_its_peer_is_ahead(connect_clien
         # The node notices the full disk when a write fails. By then, it may have received the new topic.
         assert re.search("has not sent its topics in time|has missed stopped arriving", starting.tail())
         assert starting.call("DELETE", "/api/v1/topics/old")[0] in (200, 204)
-        cluster.await_equal_vectors()
-        assert len(connect_client(starting).history("new")) == 1
+        eventually("the node has caught up", lambda: starting.call("GET", "/api/v1/topics/new")[0] == 200)
+        reader = connect_client(starting)
+        eventually("the missed message can be read", lambda: len(reader.history("new")) == 1)
 
 
 def test_a_new_node_keeps_the_private_rows_of_a_table_with_a_reused_name(tmp_path, connect_client):
