@@ -11,8 +11,8 @@ package struct LogSettings: Sendable {
     /// which takes about 0.1 s. The next compaction continues the search.
     package var expiryBudget = 1_000_000
     /// How many index entries one step of a read skips. Default 65,536. A read in the mode `following` then ends its
-    /// page. Other reads pause (``ReadProgress``), unless the read has had to start again. They can skip without
-    /// unpacking, and then count 32 entries as one.
+    /// page. Other reads pause (``ReadProgress``). They can skip without unpacking, and then count 32 entries as one.
+    /// Damaged entries do not count if the read has had to start again.
     ///
     /// Before that, a read drops the messages that exceed the retention. It has a separate budget of this size for
     /// them, and pauses when that runs out. A survey has one budget for both, and then ends its page.

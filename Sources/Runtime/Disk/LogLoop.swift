@@ -448,9 +448,7 @@ struct LogLoop: ~Copyable {
 
     /// Reads a page of a topic and passes it to `reply`, now or later.
     ///
-    /// - Parameter isRetry: true if an earlier attempt did not find a message at its position on disk. That message was
-    ///   either moved or damaged. A retry reads on the log thread, where nothing can move the message during the read.
-    ///   So if the retry fails too, the message is damaged.
+    /// - Parameter isRetry: true if an earlier attempt did not find a message at its position on disk.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, resuming pause: PageTicket.Pause? = nil,
         cancellation: ReadCancellation? = nil, _ reply: @escaping ReadQueue.Reply<TopicPage>
@@ -458,9 +456,10 @@ struct LogLoop: ~Copyable {
         let possible = limitedToWritten(read)
         do {
             var page: TopicPage?
-            if isRetry {
-                page = try log.read(possible, at: clocks().wall)
-            } else if let ticket = try log.prepareRead(possible, at: clocks().wall, resuming: pause) {
+            let now = clocks().wall
+            if let ticket =
+                try isRetry ? log.prepareRetry(possible, at: now) : log.prepareRead(possible, at: now, resuming: pause)
+            {
                 if let next = ticket.pause { return reads.addPaused(.topic(read, reply, cancellation, next)) }
                 if ticket.needsDisk { return reads.start(.page(ticket, read, reply)) }
                 page = try ticket.perform(on: log.storage)

@@ -161,6 +161,98 @@ struct SkippingTests {
         #expect(page.reached == records.last?.sequence)
     }
 
+    /// What a busy topic does during every pause of a read.
+    enum Change: CaseIterable {
+        case dropsAtRetentionLimit, updatesRow, addsExpiredMessages
+    }
+
+    /// About 20,000 entries, of which every 5,000th is shown.
+    private mutating func busyTopic(_ change: Change) -> [Sequenced] {
+        let isTable = change == .updatesRow
+        let creation = isTable ? author.creation(kind: .table) : author.creation(retention: Retention(messages: 20_000))
+        return [creation]
+            + (1...20_000).map { (number: UInt64) in
+                let origin: Origin = number.isMultiple(of: 3) ? .first : .second
+                let isShown = number % 5_000 == 2_500
+                guard isTable else { return author.message(origin, time: number, expiry: isShown ? nil : 10_000) }
+                return author.row(isShown ? "row \(number)" : "busy", number, origin, time: number, payload: "1")
+            }
+    }
+
+    @Test("keeps pausing if its topic changes during every pause", arguments: pausingModes, Change.allCases)
+    mutating func changesDuringEveryPause(mode: TopicRead.Mode, change: Change) throws {
+        var log = try open(skipLimit: 10)
+        try log.store(busyTopic(change))
+        var (writer, time) = (author, UInt64(20_000))
+        let read = request(mode, limit: 10)
+        let (page, skips) = try perform(read, in: &log) { log in
+            time += 1
+            switch change {
+            case .dropsAtRetentionLimit: try log.store([writer.message(time: time, expiry: 10_000)])
+            case .updatesRow: try log.store([writer.row("busy", time, time: time, payload: "1")])
+            case .addsExpiredMessages: try log.store((0..<20).map { _ in writer.message(time: time, expiry: 10_000) })
+            }
+            _ = log.statistics(of: .news, generation: 1, at: .at(20_000))
+        }
+        // Without a break, the read would use more than 600 units. A long search may also count some entries again.
+        let isLongSearch = if case .resolve(.last(500), _) = mode { true } else { false }
+        #expect(skips.count > 10)
+        #expect(skips.allSatisfy { $0 <= (isLongSearch ? 4_200 : 40) }, "\(skips.max() ?? 0)")
+        let expected = try perform(read, in: &log).page
+        #expect(page.sequences == expected.sequences)
+        #expect(page.cursor == expected.cursor)
+        #expect((page.more, page.reached, page.number) == (expected.more, expected.reached, expected.number))
+        #expect(page.gaps.isEmpty == expected.gaps.isEmpty)
+    }
+
+    @Test("keeps its count of the last N messages if it has to start again")
+    mutating func longSearchInBusyTopic() throws {
+        var log = try open(skipLimit: 1_000)
+        try log.store([author.creation(retention: Retention(messages: 30_000))])
+        try log.store((0..<30_000).map { _ in author.message() })
+        var writer = author
+        let (page, skips) = try perform(request(.resolve(.last(20_000), through: 0), limit: 1), in: &log) { log in
+            try log.store([writer.message()])
+            _ = log.statistics(of: .news, generation: 1, at: .at(20_000))
+        }
+        #expect(skips.allSatisfy { $0 <= 5_200 })
+        // The search has started again four times, each time one message later.
+        #expect(page.cursor[Origin.first.partition] == 10_004)
+    }
+
+    @Test("reports a gap among the entries that it had skipped before it started again")
+    mutating func gapAmongSkippedEntries() throws {
+        var records = [author.creation()] + (1...5_000).map { _ in author.message(expiry: 10_000) }
+        records.remove(at: 50)
+        records += [author.message(id: "a")]
+        var log = try open(skipLimit: 10)
+        try log.store(records)
+        var (copy, pauses) = ([author.message(.second, id: "a")], 0)
+        let mode = NumberedRead(start: .oldest, isBackward: false, through: 0)
+        let (page, _) = try perform(request(.numbered(mode), limit: 10), in: &log) { log in
+            pauses += 1
+            if pauses > 8, let message = copy.popLast() { try log.store([message]) }
+        }
+        #expect(copy.isEmpty && page.messages.count == 1)
+        #expect(page.gaps.contains { $0.from <= 50 && 50 <= $0.to })
+    }
+
+    @Test("pauses when it is retried, and leaves no disk read to its ticket")
+    mutating func retry() throws {
+        var settings = LogSettings()
+        (settings.skipLimit, settings.cacheBytes) = (7, 1)
+        var log = try Log.open(MemoryStorage(), settings: settings).log
+        try log.store([author.creation()] + sparseMessages())
+        let read = request(.history(since: nil, until: nil), limit: 10)
+        var (ticket, pauses) = (try log.prepareRetry(read, at: .at(20_000)), 0)
+        while let pause = ticket?.pause {
+            ticket = try log.prepareRead(read, at: .at(20_000), resuming: pause)
+            pauses += 1
+        }
+        #expect(pauses > 1 && ticket?.needsDisk == false)
+        #expect(try ticket?.perform(on: log.storage)?.times == [1_700, 2_401, 3_100, 3_801])
+    }
+
     @Test("finishes applying the retention even if messages arrive faster than one step drops them")
     mutating func retentionUnderLoad() throws {
         var log = try open()

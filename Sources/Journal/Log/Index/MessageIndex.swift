@@ -25,6 +25,7 @@ package struct MessageIndex: Sendable {
         var supersededBytes = 0
         var expiring = 0
         var editCount = 0
+        var restoreCount = 0
         var ring: RecordBuffer?
     }
 
@@ -45,6 +46,8 @@ package struct MessageIndex: Sendable {
     package var expiring: Int { extras.value.expiring }
     /// Grows when an entry is restored, expires or is superseded, or changes its state as a copy or a damaged message.
     var editCount: Int { extras.value.editCount }
+    /// Grows when a repair inserts an entry.
+    var restoreCount: Int { extras.value.restoreCount }
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordBuffer? { extras.value.ring }
 
@@ -253,6 +256,7 @@ package struct MessageIndex: Sendable {
         for (entry, message, record) in found where taken[entry.offset] != nil {
             count(entry, message, of: record, in: number)
             extras.value.editCount += 1
+            extras.value.restoreCount += 1
         }
         return found.compactMap { taken[$0.entry.offset] }
     }

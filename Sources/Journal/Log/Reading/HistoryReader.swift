@@ -62,7 +62,8 @@ struct HistoryReader {
 
     /// Returns nil if the budget runs out first. The read can then continue at ``position``.
     mutating func page(
-        with reader: inout RecordReader, budget: inout SkipBudget, damaged: inout [(partition: Int, sequence: UInt64)]
+        with reader: inout RecordReader, skipper: inout EntrySkipper,
+        damaged: inout [(partition: Int, sequence: UInt64)]
     ) throws(StorageError) -> TopicPage? {
         page.cursor = start ?? Cursor()
         // When reading backward, look one message past the end of the page to find out whether more remain.
@@ -84,9 +85,9 @@ struct HistoryReader {
                     reportLost(entry, in: number)
                 }
             } else {
-                guard !budget.isExhausted else { return nil }
-                if skipUnshown(in: number, budget: &budget) { continue }
-                budget.spend()
+                guard !skipper.budget.isExhausted else { return nil }
+                if skipUnshown(in: number, with: &skipper) { continue }
+                skipper.count(entry)
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
             next[number] += start == nil ? -1 : 1
@@ -106,9 +107,9 @@ struct HistoryReader {
     }
 
     /// Moves past a run of entries that the page does not show. Returns whether it has moved.
-    private mutating func skipUnshown(in number: Int, budget: inout SkipBudget) -> Bool {
+    private mutating func skipUnshown(in number: Int, with skipper: inout EntrySkipper) -> Bool {
         let range = start == nil ? 0..<next[number] : next[number]..<end[number]
-        let run = topic.partitions[number].skipUnshown(in: range, backward: start == nil, at: now, budget: &budget)
+        let run = skipper.skip(range, of: topic.partitions[number], backward: start == nil, at: now)
         next[number] = start == nil ? run.lowerBound : run.upperBound
         return !run.isEmpty
     }

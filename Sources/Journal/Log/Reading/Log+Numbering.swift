@@ -13,7 +13,7 @@ extension Log {
     ///   there. The result is nil if the budget runs out first.
     func start(
         of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, progress: inout ReadProgress,
-        budget: inout SkipBudget
+        skipper: inout EntrySkipper
     ) -> (page: TopicPage, count: Int)? {
         let now = progress.now
         var page = TopicPage(reached: progress.reached)
@@ -33,7 +33,7 @@ extension Log {
         page.number = numbers.number(at: progress.reached)
         guard numbered.isBackward, read.messageLimit > 0 else { return (page, read.messageLimit) }
         var search = progress.search ?? BackwardSearch(cursor: page.cursor)
-        let first = numbers.startOfPage(&search, limits: &progress.limits, at: now, budget: &budget)
+        let first = numbers.startOfPage(&search, limits: &progress.limits, at: now, skipper: &skipper)
         progress.search = search
         guard let first else { return nil }
         page.cursor = first

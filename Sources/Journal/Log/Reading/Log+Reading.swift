@@ -13,12 +13,9 @@ extension Log {
     /// Reads a topic's retained messages. Returns nil if the read must wait for records to be appended (see
     /// ``isAhead(_:)``) or for damaged messages to be repaired.
     package mutating func read(_ read: TopicRead, at now: WallTime) throws(StorageError) -> TopicPage? {
-        var pause: PageTicket.Pause?
-        while let ticket = try ticket(for: read, at: now, resuming: pause, defersDiskReads: false) {
-            pause = ticket.pause
-            if pause == nil { return try ticket.perform(on: storage) }
-        }
-        return nil
+        var next = try prepareRetry(read, at: now)
+        while let pause = next?.pause { next = try prepareRead(read, at: now, resuming: pause) }
+        return try next?.perform(on: storage)
     }
 
     /// Like ``read(_:at:)``, but does not read from the disk. Instead, it returns a ticket that describes the disk
@@ -26,30 +23,42 @@ extension Log {
     package mutating func prepareRead(
         _ read: TopicRead, at now: WallTime, resuming pause: PageTicket.Pause? = nil
     ) throws(StorageError) -> PageTicket? {
-        try ticket(for: read, at: now, resuming: pause, defersDiskReads: true)
+        let pause = pause ?? PageTicket.Pause(appendedThrough: appendedThrough, defersDiskReads: true)
+        return try ticket(for: read, at: now, resuming: pause)
+    }
+
+    /// Starts a read whose ticket has failed. Its steps read from the disk themselves, so that no message can move
+    /// meanwhile. If a message is not found, it is damaged.
+    package mutating func prepareRetry(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
+        let start = PageTicket.Pause(appendedThrough: appendedThrough, defersDiskReads: false)
+        return try ticket(for: read, at: now, resuming: start)
     }
 
     private mutating func ticket(
-        for read: TopicRead, at now: WallTime, resuming pause: PageTicket.Pause?, defersDiskReads: Bool
+        for read: TopicRead, at now: WallTime, resuming pause: PageTicket.Pause
     ) throws(StorageError) -> PageTicket? {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
-        // If the index has changed, the rest of the page may not fit what the read has collected. The read then starts
-        // again. This time it pauses only to apply the retention, because the index could keep changing.
-        let restarts = pause?.progress.map { isOutdated($0, of: key) } ?? false
-        let resumed = restarts ? nil : pause?.progress
-        var drops = SkipBudget(limit: dropLimit(since: pause?.appendedThrough ?? appendedThrough))
+        var pause = pause
+        // If the index has changed, the rest of the page may not fit what the read has collected.
+        let resumed = pause.progress.flatMap { isOutdated($0, of: key) ? nil : $0 }
+        var drops = SkipBudget(limit: dropLimit(since: pause.appendedThrough))
         // A read that has begun its page skips the retention, which would change the index under it.
         guard resumed != nil || enforceRetention(on: key, at: now, budget: &drops) else {
-            return pausedTicket(nil, skipCount: drops.used)
+            return pausedTicket(pause, skipCount: drops.used)
         }
         // Work on a copy of the topic's index. If the read finds damaged messages, they are marked in the copy, and the
         // copy replaces the original.
         var topic = topics[key] ?? topics.empty
+        // A repair can add messages among the entries that the read has skipped.
+        if resumed == nil, pause.restoreCount != topic.restoreCount {
+            (pause.progress, pause.skipped, pause.restoreCount) = (nil, SkippedEntries(), topic.restoreCount)
+        }
         var progress = resumed ?? ReadProgress(now: now, reached: appendedThrough, limits: PageLimits(read))
-        var step = ReadStep(
-            reader: RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads, items: progress.items),
-            budget: SkipBudget(limit: restarts ? .max : settings.skipLimit))
+        if resumed == nil, let search = pause.progress?.search, search.isCostly { progress.search = search }
+        let reader = RecordReader(
+            log: self, ring: topic.ring, defersDiskReads: pause.defersDiskReads, items: progress.items)
+        var step = ReadStep(reader: reader, skipper: skipper(after: pause, isResumed: resumed != nil))
         let page = try advance(read, in: topic, progress: &progress, step: &step)
         if page == nil, resumed == nil {
             progress.end = topic.cursor(before: topic.partitions.map(\.count))
@@ -66,15 +75,27 @@ extension Log {
         }
         guard let page else {
             progress.items = step.reader.items
-            return pausedTicket(progress, skipCount: step.budget.used)
+            (pause.progress, pause.skipped) = (progress, step.skipper.skipped)
+            return pausedTicket(pause, skipCount: step.skipper.budget.used)
         }
-        let ticket = PageTicket(page: page, items: step.reader.items, skipCount: step.budget.used)
+        let ticket = PageTicket(page: page, items: step.reader.items, skipCount: step.skipper.budget.used)
         if read.waitsForRepairs, repairs.isPending, isLacking(ticket, of: read) { return nil }
         return ticket
     }
 
-    private func pausedTicket(_ progress: ReadProgress?, skipCount: Int) -> PageTicket {
-        let pause = PageTicket.Pause(progress: progress, appendedThrough: appendedThrough)
+    private func skipper(after pause: PageTicket.Pause, isResumed: Bool) -> EntrySkipper {
+        guard !isResumed, let earlier = pause.progress else {
+            return EntrySkipper(budget: SkipBudget(limit: settings.skipLimit), skipped: pause.skipped, isRestart: false)
+        }
+        // To get further than the last attempt, the step must also afford the new entries and a repeated search.
+        let repeated = earlier.search.map { $0.isCostly ? 0 : $0.passed } ?? 0
+        let limit = dropLimit(since: pause.appendedThrough).addingWithSaturation(repeated)
+        return EntrySkipper(budget: SkipBudget(limit: limit), skipped: pause.skipped, isRestart: true)
+    }
+
+    private func pausedTicket(_ pause: PageTicket.Pause, skipCount: Int) -> PageTicket {
+        var pause = pause
+        pause.appendedThrough = appendedThrough
         return PageTicket(page: TopicPage(), items: [], skipCount: skipCount, pause: pause)
     }
 
@@ -91,19 +112,19 @@ extension Log {
             var reader = SubscriberReader(
                 topic: topic, cursor: cursor, after: after, now: progress.now, limits: progress.limits,
                 isForGroup: read.isForGroup, only: read.partition, numbers: numbers(for: read, in: topic))
-            var page = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged)
+            var page = try reader.page(with: &step.reader, skipper: &step.skipper, damaged: &step.damaged)
             if !page.more { page.reached = max(appendedThrough, after) }
             return page
         case .history(let since, let until, let before):
             if let since, progress.page == nil {
-                guard let start = resolve(since, in: topic, read, &progress, &step.budget) else { return nil }
+                guard let start = resolve(since, in: topic, read, &progress, &step.skipper) else { return nil }
                 progress.page = start
             }
             var reader = HistoryReader(
                 topic: topic, start: progress.page?.cursor, until: until, before: before, through: progress.end,
                 viewer: read.viewer, now: progress.now, limits: progress.limits)
             if let position = progress.history { reader.resume(at: position) }
-            guard var page = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged) else {
+            guard var page = try reader.page(with: &step.reader, skipper: &step.skipper, damaged: &step.damaged) else {
                 (progress.history, progress.limits) = (reader.position, reader.limits)
                 return nil
             }
@@ -111,7 +132,7 @@ extension Log {
             return page
         case .numbered(let numbered): return try advance(numbered, read, in: topic, progress: &progress, step: &step)
         case .resolve(let start, _):
-            guard var page = resolve(start, in: topic, read, &progress, &step.budget) else { return nil }
+            guard var page = resolve(start, in: topic, read, &progress, &step.skipper) else { return nil }
             page.forgotten = forgottenPartitions(in: start, generation: read.generation, of: topic)
             page.reached = progress.reached
             return page
@@ -131,7 +152,7 @@ extension Log {
     ) throws(StorageError) -> TopicPage? {
         let numbers = numbers(for: read, in: topic)
         if progress.page == nil {
-            guard let (first, count) = start(of: numbered, read, in: topic, progress: &progress, budget: &step.budget)
+            guard let (first, count) = start(of: numbered, read, in: topic, progress: &progress, skipper: &step.skipper)
             else { return nil }
             guard count > 0 else { return first }
             (progress.page, progress.limits) = (first, PageLimits(read, exactly: count))
@@ -140,7 +161,7 @@ extension Log {
         var reader = SubscriberReader(
             topic: topic, cursor: page.cursor, after: 0, now: progress.now, limits: progress.limits, numbers: numbers,
             through: progress.reached)
-        let part = try reader.page(with: &step.reader, budget: &step.budget, damaged: &step.damaged)
+        let part = try reader.page(with: &step.reader, skipper: &step.skipper, damaged: &step.damaged)
         (page.cursor, page.more) = (part.cursor, part.more)
         page.reached = progress.reached
         page.gaps += part.gaps
@@ -152,12 +173,12 @@ extension Log {
 
     private func resolve(
         _ start: ReadStart, in topic: MessageIndex, _ read: TopicRead, _ progress: inout ReadProgress,
-        _ budget: inout SkipBudget
+        _ skipper: inout EntrySkipper
     ) -> TopicPage? {
         let isTable = registry.topic(read.topic)?.kind == .table
         let resolver = StartResolver(
             topic: topic, now: progress.now, generation: read.generation, isTable: isTable, reached: progress.reached)
-        return resolver.resolve(start: start, search: &progress.search, budget: &budget)
+        return resolver.resolve(start: start, search: &progress.search, skipper: &skipper)
     }
 
     /// Whether messages may be missing from the page because they are damaged and still waiting for repair.
@@ -184,7 +205,7 @@ extension Log {
 /// What one step of a read uses and collects.
 private struct ReadStep {
     var reader: RecordReader
-    var budget: SkipBudget
+    var skipper: EntrySkipper
     var damaged: [(partition: Int, sequence: UInt64)] = []
 }
 

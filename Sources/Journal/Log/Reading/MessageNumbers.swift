@@ -91,7 +91,7 @@ struct MessageNumbers {
     /// Counts the newest messages before the cursor of `search` that fit into a page. Returns the cursor just before
     /// the first of them, or nil if the budget runs out first.
     func startOfPage(
-        _ search: inout BackwardSearch, limits: inout PageLimits, at now: WallTime, budget: inout SkipBudget
+        _ search: inout BackwardSearch, limits: inout PageLimits, at now: WallTime, skipper: inout EntrySkipper
     ) -> Cursor? {
         var next = topic.indices(after: search.cursor)
         func last(_ index: Int) -> Entry { topic.partitions[index][next[index] - 1] }
@@ -101,14 +101,15 @@ struct MessageNumbers {
                 guard limits.hasRoom(for: topic.pageCost(of: entry)) else { return cursor(at: entry.sequence) }
                 limits.countMessage(topic.pageCost(of: entry))
                 search.count += 1
-            } else if budget.isExhausted {
+            } else if skipper.budget.isExhausted {
                 search.cursor = topic.cursor(before: next)
                 return nil
             } else {
-                let run = topic.partitions[index].skipUnshown(
-                    in: 0..<next[index], backward: true, hiding: .hiddenFromSubscribers, at: now, budget: &budget)
+                let run = skipper.skip(
+                    0..<next[index], of: topic.partitions[index], backward: true, hiding: .hiddenFromSubscribers,
+                    at: now)
                 // The code below passes the run's oldest entry.
-                if run.isEmpty { budget.spend() } else { next[index] = run.lowerBound + 1 }
+                if run.isEmpty { skipper.count(entry) } else { next[index] = run.lowerBound + 1 }
             }
             search.oldest = min(search.oldest, last(index).sequence)
             next[index] -= 1

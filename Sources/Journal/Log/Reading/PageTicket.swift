@@ -15,17 +15,22 @@ package struct PageTicket: Sendable {
 
     /// Where a paused read continues.
     package struct Pause: Sendable {
-        /// Nil if the read is still applying the retention.
-        let progress: ReadProgress?
+        /// Nil until the read has applied the retention for the first time.
+        var progress: ReadProgress?
+        var skipped = SkippedEntries()
         /// The last local sequence number when the read paused.
-        let appendedThrough: UInt64
+        var appendedThrough: UInt64
+        /// The topic's ``MessageIndex/restoreCount`` when the read paused.
+        var restoreCount = 0
+        /// See ``RecordReader/init(log:ring:defersDiskReads:items:)``.
+        let defersDiskReads: Bool
     }
 
     /// Whether at least one message must be read from disk because it is not in memory.
     package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }
 
     /// Reads the messages. Returns nil if a message is damaged, or if compaction has moved or deleted it. In that case,
-    /// retry with ``Log/read(_:at:)``, which can tell these causes apart.
+    /// retry with ``Log/prepareRetry(_:at:)``, which can tell these causes apart.
     package func perform(on storage: any Storage) throws(StorageError) -> TopicPage? {
         var (page, window) = (page, FrameWindow())
         page.messages.reserveCapacity(items.count)

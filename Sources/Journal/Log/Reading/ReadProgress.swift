@@ -4,7 +4,7 @@ import Model
 ///
 /// The read returns the topic as it was in the first step, and ignores later messages. The state holds no copy of the
 /// index, because the next append would then have to duplicate the index. So the read can continue only while the
-/// entries of that first step are unchanged (``IndexVersion``).
+/// entries of that first step are unchanged (``IndexVersion``). Otherwise it starts again (``EntrySkipper``).
 package struct ReadProgress: Sendable {
     /// When the read began. This time decides in all steps which messages have expired.
     let now: WallTime
@@ -45,21 +45,30 @@ struct IndexVersion: Equatable, Sendable {
 
 /// The state of a search that counts messages from the newest to the oldest.
 struct BackwardSearch: Sendable {
+    /// The most entries that a read counts again when it has to start again.
+    private static let repeatLimit = 4_096
+
     /// The search has yet to visit the entries up to this cursor.
     var cursor: Cursor
     /// How many messages the search has found.
     var count = 0
+    /// How many entries the search for the last N messages has counted, rather than skipped.
+    var passed = 0
     /// The local sequence number of the oldest entry visited. Only a search by message number sets it.
     var oldest = UInt64.max
+
+    /// Whether a read that starts again must keep this search, because repeating it would take too long. The read's
+    /// start then refers to the time at which the search began.
+    var isCostly: Bool { passed > Self.repeatLimit }
 }
 
 /// Limits the work of one step. It counts the index entries that a read skips, all entries that the search for the last
 /// N messages passes, or the messages that the retention drops. See ``LogSettings/skipLimit``.
-struct SkipBudget {
+package struct SkipBudget {
     private let limit: Int
     private(set) var used = 0
 
-    init(limit: Int) { self.limit = max(1, limit) }
+    package init(limit: Int) { self.limit = max(1, limit) }
 
     var remaining: Int { max(0, limit - used) }
     var isExhausted: Bool { used >= limit }

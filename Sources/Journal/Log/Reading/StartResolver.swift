@@ -10,7 +10,7 @@ struct StartResolver {
     let reached: UInt64
 
     /// Returns nil if the budget runs out first. To continue, call it again with the same `search`.
-    func resolve(start: ReadStart, search: inout BackwardSearch?, budget: inout SkipBudget) -> TopicPage? {
+    func resolve(start: ReadStart, search: inout BackwardSearch?, skipper: inout EntrySkipper) -> TopicPage? {
         var page = TopicPage()
         switch start {
         case .beginning:
@@ -23,7 +23,7 @@ struct StartResolver {
                 page.cursor.advance(partition.partition, to: partition.offset(before: index))
             }
         case .last(let limit):
-            guard let next = newest(limit, search: &search, budget: &budget) else { return nil }
+            guard let next = newest(limit, search: &search, skipper: &skipper) else { return nil }
             page.cursor = topic.cursor(before: next)
         case .cursor(let cursor): page = advanced(cursor)
         }
@@ -50,20 +50,18 @@ struct StartResolver {
     ///   could take too many messages.
     /// - In each partition, it looks at the entry that is `step` places before the index.
     /// - It picks the newest of these entries, and moves that partition's index back to the entry.
-    private func newest(_ limit: Int, search: inout BackwardSearch?, budget: inout SkipBudget) -> [Int]? {
+    private func newest(_ limit: Int, search: inout BackwardSearch?, skipper: inout EntrySkipper) -> [Int]? {
         var next = search.map { topic.indices(after: $0.cursor) } ?? topic.partitions.map(\.count)
         var left = limit - (search?.count ?? 0)
         guard search != nil || limit < next.reduce(0, +) else { return Array(repeating: 0, count: next.count) }
+        var passed = search?.passed ?? 0
+        defer { search = BackwardSearch(cursor: topic.cursor(before: next), count: limit - left, passed: passed) }
         while left > 0, !next.isEmpty {
             for (number, partition) in topic.partitions.enumerated() {
-                let run = partition.skipUnshown(in: 0..<next[number], backward: true, at: now, budget: &budget)
-                next[number] = run.lowerBound
+                next[number] = skipper.skip(0..<next[number], of: partition, backward: true, at: now).lowerBound
             }
-            guard !budget.isExhausted else {
-                search = BackwardSearch(cursor: topic.cursor(before: next), count: limit - left)
-                return nil
-            }
-            let step = max(1, min(left / next.count, budget.remaining))
+            guard !skipper.budget.isExhausted else { return nil }
+            let step = max(1, min(left / next.count, skipper.budget.remaining))
             var best: (number: Int, index: Int, stamp: Stamp)?
             for number in next.indices where next[number] > 0 {
                 let index = max(0, next[number] - step)
@@ -73,7 +71,8 @@ struct StartResolver {
             }
             guard let found = best else { break }
             left -= topic.partitions[found.number].countShown(in: found.index..<next[found.number], at: now)
-            budget.spend(next[found.number] - found.index)
+            skipper.spend(next[found.number] - found.index)
+            passed += next[found.number] - found.index
             next[found.number] = found.index
             if left == 0 { undoSkips(in: &next, before: found.stamp) }
         }

@@ -17,6 +17,9 @@ struct SubscriberReader {
     private var page = TopicPage()
     /// How many more unshown entries the reader passes one by one before it looks for a run again.
     private var singleSteps = 0
+    /// The local sequence number of the first entry that the reader has skipped since its last message. Always nil if
+    /// the page may end early, because such a read never starts again.
+    private var runStart: UInt64?
 
     /// How far the reader looks ahead for a run in each partition, in units of the ``SkipBudget``.
     private static let lookahead = 128
@@ -61,6 +64,15 @@ struct SubscriberReader {
                 length /= 2
             }
             return next + length < entries.count ? entries[next + length].sequence : .max
+        }
+
+        /// Looks at the entries before a local sequence number. If there is a gap between them, returns the offset of
+        /// the last one. Otherwise returns nil.
+        func offsetAfterGaps(before sequence: UInt64) -> UInt64? {
+            let end = entries.firstIndex { $0.sequence >= sequence }
+            guard end > next else { return nil }
+            let last = entries[end - 1].offset
+            return last >= entries[next].offset.addingWithSaturation(UInt64(end - next)) ? last : nil
         }
 
         /// Marks the entries before a local sequence number as handled, and returns how many they are.
@@ -113,11 +125,13 @@ struct SubscriberReader {
     }
 
     mutating func page(
-        with reader: inout RecordReader, budget: inout SkipBudget, damaged: inout [(partition: Int, sequence: UInt64)]
+        with reader: inout RecordReader, skipper: inout EntrySkipper,
+        damaged: inout [(partition: Int, sequence: UInt64)]
     ) throws(StorageError) -> TopicPage {
         while let index = nextWalk(), let entry = walks[index].entry {
             let number = walks[index].partition
             if isShown(entry) {
+                endRun(before: entry.sequence, in: &skipper)
                 guard limits.hasRoom(for: topic.pageCost(of: entry)), !(reader.isExhausted && limits.mayEndEarly) else {
                     page.more = true
                     break
@@ -130,12 +144,18 @@ struct SubscriberReader {
                     damaged.append((number, entry.sequence))
                 }
             } else {
-                guard !budget.isExhausted else {
+                guard !skipper.budget.isExhausted else {
+                    endRun(before: entry.sequence, in: &skipper)
                     (page.more, isOutOfBudget) = (true, true)
                     break
                 }
-                if !limits.mayEndEarly, skipRun(budget: &budget) { continue }
-                budget.spend()
+                if entry.flags.contains(.damaged) {
+                    endRun(before: entry.sequence, in: &skipper)
+                } else if !limits.mayEndEarly {
+                    runStart = runStart ?? entry.sequence
+                    if jumpOverSkipped(from: entry.sequence, skipper.skipped) || skipRun(with: &skipper) { continue }
+                }
+                skipper.count(entry)
                 reportGap(of: index, before: entry.offset)
                 if entry.flags.contains(.damaged) { reportLost(entry, in: number) }
             }
@@ -151,13 +171,34 @@ struct SubscriberReader {
         return page
     }
 
+    private mutating func endRun(before sequence: UInt64, in skipper: inout EntrySkipper) {
+        if let start = runStart.take(), start < sequence { skipper.markSkipped(start..<sequence) }
+    }
+
+    /// Moves past the entries that an earlier attempt of the read has skipped. Returns whether it has moved.
+    ///
+    /// Finding each gap among them would mean visiting them again. So if a partition has any, one gap covers them all.
+    private mutating func jumpOverSkipped(from sequence: UInt64, _ skipped: SkippedEntries) -> Bool {
+        guard let run = skipped.next(from: sequence, backward: false, in: nil), run.contains(sequence) else {
+            return false
+        }
+        var count = 0
+        for index in walks.indices {
+            guard let first = walks[index].entry, first.sequence < run.upperBound else { continue }
+            reportGap(of: index, before: first.offset)
+            if let last = walks[index].offsetAfterGaps(before: run.upperBound) { reportGap(of: index, before: last) }
+            count += walks[index].skip(to: run.upperBound, &page.cursor)
+        }
+        return count > 0
+    }
+
     /// Moves past the next expired or hidden entries of all partitions, without unpacking them. Returns whether it has
     /// moved.
     ///
     /// All partitions stop at the same local sequence number. Otherwise the cursor could pass a hidden copy of a
     /// message whose first copy is still to be read, and the reader would take the message for a duplicate.
-    private mutating func skipRun(budget: inout SkipBudget) -> Bool {
-        let units = min(budget.remaining / walks.count, Self.lookahead)
+    private mutating func skipRun(with skipper: inout EntrySkipper) -> Bool {
+        let units = min(skipper.budget.remaining / walks.count, Self.lookahead)
         guard singleSteps == 0, units > 0 else {
             singleSteps = max(0, singleSteps - 1)
             return false
@@ -167,7 +208,7 @@ struct SubscriberReader {
         var count = 0
         for index in walks.indices { count += walks[index].skip(to: end, &page.cursor) }
         if count < Self.runCost { singleSteps = Self.runCost }
-        budget.spend((count + PartitionIndex.skipsPerUnit - 1) / PartitionIndex.skipsPerUnit)
+        skipper.spend((count + PartitionIndex.skipsPerUnit - 1) / PartitionIndex.skipsPerUnit)
         if count > 0 { page.reached = end - 1 }
         return count > 0
     }
