@@ -87,5 +87,5 @@ package struct Log: Sendable {
     }
 
     /// The number of topics that have a full index. A topic with only one message can use a compact form instead.
-    package var fullIndexCount: Int { topics.byteCounts.count }
+    package var fullIndexCount: Int { topics.fullCount }
 }

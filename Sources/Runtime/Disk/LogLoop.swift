@@ -33,7 +33,7 @@ struct LogLoop: ~Copyable {
     var hasFailed = false
     private var isClosing = false
     private var isCompacting = false
-    /// The result of the running compaction, while it waits for the log's pending removals.
+    /// The result of the running compaction, while the log removes the index entries of its segments.
     private var compactionOutcome: CompactionOutcome?
     private var retryAt = MonotonicTime.zero
     /// The deadline for syncing what has been written.
@@ -142,6 +142,7 @@ struct LogLoop: ~Copyable {
             }
             if !log.isShortOfSpace { reportRecovery() } else if !isStalled { stall(.full) }
         }
+        completeCompactionIfReady()
         while isCompacting || reads.hasInFlight {
             for command in mailbox.drain(until: .distantFuture) { execute(command, written) }
         }
@@ -186,7 +187,8 @@ struct LogLoop: ~Copyable {
         guard !reads.hasReady, !hasPostponedSurveys, defragmentations.isEmpty, indexBudget?.isMeasuring != true else {
             return now
         }
-        if pausedSweep != nil || isShrinkingHistory || log.hasPendingRemovals || !statistics.isEmpty { return now }
+        if pausedSweep != nil || compactionOutcome != nil || log.hasPendingRemovals { return now }
+        if isShrinkingHistory || !statistics.isEmpty { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
@@ -572,9 +574,13 @@ struct LogLoop: ~Copyable {
         return ticket
     }
 
-    /// Applies the result of the compaction thread, unless the log would first have to finish its pending removals.
+    /// Applies the result of the compaction thread. If that takes long, a later call continues.
     private mutating func completeCompactionIfReady() {
-        guard !log.hasPendingRemovals || isClosing, let outcome = compactionOutcome.take() else { return }
+        guard var outcome = compactionOutcome.take() else { return }
+        let deadline = clocks().monotonic + Self.sweepTurn.shortest
+        while !isClosing, log.advance(&outcome) {
+            guard clocks().monotonic < deadline else { return compactionOutcome = outcome }
+        }
         isCompacting = false
         runCompactionStep { log throws(StorageError) in try log.completeCompaction(outcome) }
         writeRepairs()

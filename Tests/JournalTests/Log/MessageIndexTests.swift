@@ -18,7 +18,7 @@ extension MessageIndex {
     /// Expires messages, and returns their local sequence numbers.
     fileprivate mutating func expiredSequences(at now: WallTime) -> [UInt64] {
         var sequences: [UInt64] = []
-        var budget = Int.max
+        var budget = ExpiryBudget(checks: .max, marks: .max)
         _ = expire(at: now, from: EntryPosition(), budget: &budget) { sequences.append($0.sequence) }
         return sequences
     }
@@ -82,9 +82,13 @@ struct MessageIndexTests {
     mutating func removalInBatches(step: UInt64) {
         for _ in 0..<10_000 { index.add(author.message()) }
         var checked = 0
-        index.remove(inSegments: [1, 7]) { entry in
-            checked += 1
-            return entry.sequence % step == 0
+        var (budget, next) = (SkipBudget(limit: .max), UInt64?.some(0))
+        while let start = next {
+            next = index.remove(inSegments: [1, 7], of: Origin.first.partition, after: start, budget: &budget) {
+                entry in
+                checked += 1
+                return entry.sequence % step == 0
+            }
         }
         let offsets: ClosedRange<UInt64> = 1...10_000
         let kept = offsets.filter { index.entry(of: Origin.first.partition, offset: $0) != nil }
@@ -175,7 +179,7 @@ struct MessageIndexesTests {
         #expect(!isCompact && indexes.needingMaintenance(in: 0..<1).isEmpty)
         indexes[key] = indexes.empty
         indexes[key]?.add(author.message(.second, expiry: 2_000))
-        #expect(!isCompact && indexes.withExpiringMessages == [key])
+        #expect(!isCompact && indexes.withExpiringMessages(in: 0..<1) == [key])
     }
 
     @Test("list a topic once while it changes its form, and not after it was removed")

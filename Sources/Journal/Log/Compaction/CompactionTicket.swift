@@ -36,7 +36,9 @@ package struct CompactionTicket: Sendable {
                 do { try storage.remove(SegmentRewriting.draftName(of: draft.segment)) } catch {}
             }
             outcome.draft = nil
+            return outcome
         }
+        outcome.cleanup = IndexCleanup(dead: dead, rewritten: outcome.draft?.segment.number)
         return outcome
     }
 
@@ -73,6 +75,10 @@ package struct CompactionOutcome: Sendable {
     var error: StorageError?
     /// Whether syncing the log failed.
     var hasSyncFailed = false
+    /// The work that must be done before files are deleted or replaced. It is empty after an error.
+    var cleanup = IndexCleanup(dead: [], rewritten: nil)
+    /// The log's last local sequence number at the previous step of the cleanup; nil before the first step.
+    var lastStep: UInt64?
 }
 
 /// Rewrites a segment: copies its retained records into a new file in the same directory.

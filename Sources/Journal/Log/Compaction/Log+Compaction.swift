@@ -42,11 +42,29 @@ extension Log {
         return (done, nil)
     }
 
+    /// Performs the next step of removing index entries before a compaction is completed. Returns false if no step was
+    /// left.
+    package mutating func advance(_ outcome: inout CompactionOutcome) -> Bool {
+        defer { outcome.lastStep = appendedThrough }
+        return advance(&outcome.cleanup, limit: dropLimit(since: outcome.lastStep ?? appendedThrough))
+    }
+
+    private mutating func advance(_ cleanup: inout IndexCleanup, limit: Int) -> Bool {
+        // A pending cut has counted its messages. If the cleanup removed some of them, the cut would drop too many.
+        guard !hasPendingRemovals else {
+            continueRemovals()
+            return true
+        }
+        cleanup.exclude { !segments.contains($0) || isInRepair($0) }
+        var budget = SkipBudget(limit: limit)
+        return cleanup.advance(in: &topics, budget: &budget)
+    }
+
     /// Completes a compaction: deletes the segments that hold no retained messages. If the compaction wrote a new file
     /// for a segment, that file replaces the old one.
     ///
-    /// This first finishes the pending removals without a break. To avoid that, wait until ``hasPendingRemovals`` is
-    /// false.
+    /// This first removes the index entries of these segments without a break. To avoid that pause, call
+    /// ``advance(_:)`` until it returns false.
     package mutating func completeCompaction(_ outcome: CompactionOutcome) throws(StorageError) -> CompactionSummary {
         var done = CompactionSummary()
         try completeCompaction(outcome, into: &done)
@@ -72,9 +90,14 @@ extension Log {
             throw error
         }
         compaction.lengths = outcome.lengths
-        try drop(ticket.dead.filter { segments.contains($0) && !isInRepair($0) }, into: &done)
+        var cleanup = outcome.cleanup
+        try drop(finishing: &cleanup, into: &done)
         if let number = outcome.suspect { markSuspect(number) }
-        if let draft = outcome.draft, try install(draft, into: &done) { done.rewritten += 1 }
+        guard let draft = outcome.draft else { return }
+        // The draft is outdated if damage was found in the segment meanwhile.
+        guard cleanup.rewritten != nil else { return try storage.remove(SegmentRewriting.draftName(of: draft.segment)) }
+        try install(draft)
+        done.rewritten += 1
     }
 
     /// Whether a crash could bring back messages that retention has dropped. The next compaction prevents this with a
@@ -154,49 +177,33 @@ extension Log {
         return live.sorted()
     }
 
-    /// Replaces a segment with its rewritten version. Returns false if damage was found in the segment while it was
-    /// being rewritten.
-    private mutating func install(_ draft: SegmentDraft, into done: inout CompactionSummary) throws(StorageError)
-        -> Bool
-    {
+    /// Replaces a segment with its rewritten version.
+    private mutating func install(_ draft: SegmentDraft) throws(StorageError) {
         let number = draft.segment.number
-        guard segments.contains(number), !isInRepair(number) else {
-            try storage.remove(SegmentRewriting.draftName(of: draft.segment))
-            return false
-        }
         try storage.rename(SegmentRewriting.draftName(of: draft.segment), to: draft.segment.name)
         syncProgress.markDirectoryDirty()
         segments[number] = draft.segment
-        forgetEntries(of: [number], into: &done) { $0.flags.contains(.expired) || $0.flags.contains(.damaged) }
         for location in draft.locations {
             let isLive =
                 topics[location.topic]?.move(
                     location.partition, sequence: location.sequence, to: location.position, size: location.size)
-            // If this message was removed from the index during the rewrite, its bytes no longer count as live.
+            // If this message has expired or was removed during the rewrite, its bytes no longer count as live.
             if isLive != true { segments[number].liveBytes -= location.size }
         }
-        return true
     }
 
-    private mutating func drop(_ numbers: [UInt32], into done: inout CompactionSummary) throws(StorageError) {
-        guard !numbers.isEmpty else { return }
-        forgetEntries(of: Set(numbers), into: &done) { _ in true }
-        for number in numbers {
+    /// Finishes a cleanup without a break, and deletes its dead segments.
+    private mutating func drop(
+        finishing cleanup: inout IndexCleanup, into done: inout CompactionSummary
+    ) throws(StorageError) {
+        while advance(&cleanup, limit: .max) {}
+        done.searchedTopics += cleanup.searchedTopics
+        for number in cleanup.dead.sorted() {
             repairs.damaged[number] = nil
             repairs.suspects.remove(number)
             do { try storage.remove(segments[number].name) } catch StorageError.missing {}
             segments.remove(number)
             done.dropped += 1
-        }
-    }
-
-    /// Removes entries of the given segments from the index. This checks every topic, so pass all segments at once.
-    private mutating func forgetEntries(
-        of numbers: Set<UInt32>, into done: inout CompactionSummary, where isDead: (Entry) -> Bool
-    ) {
-        for key in topics.candidates(inSegments: numbers, where: isDead) {
-            topics[key]?.remove(inSegments: numbers, where: isDead)
-            done.searchedTopics += 1
         }
     }
 
@@ -270,6 +277,7 @@ extension Log {
             try storage.syncDirectory()
             compaction.lengths = SegmentLengths()
         }
-        try drop(covered, into: &done)
+        var cleanup = IndexCleanup(dead: covered, rewritten: nil)
+        try drop(finishing: &cleanup, into: &done)
     }
 }

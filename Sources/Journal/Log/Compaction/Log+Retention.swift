@@ -122,10 +122,6 @@ extension Log {
         var done = CompactionSummary()
         var sweep = sweep
         while advance(&sweep, at: now) {}
-        var expired = DeadBytes()
-        let budget = settings.expiryBudget
-        compaction.expirySweep.advance(in: &topics, at: now, budget: budget) { expired.add($0) }
-        markDead(expired)
         done.forgotten = forgetEpochs(at: now)
         return done
     }

@@ -1,13 +1,15 @@
 import Model
 
 /// The work that remains in one pass over all topics before a compaction. The pass applies each topic's retention, and
-/// drops old row versions and message ids.
+/// drops old row versions and message ids. It then continues the ``ExpirySweep``.
 ///
 /// A pass takes many short steps, and the log may change between them. A topic that is added meanwhile can be left for
 /// the next pass. This only delays freeing its space, because reads apply the retention themselves.
 package struct RetentionSweep: Sendable {
     fileprivate var definitions = Countdown()
     fileprivate var indexes = Countdown()
+    /// How much of ``LogSettings/expiryBudget`` the pass has used.
+    fileprivate var expiryChecks = 0
 
     package init() {}
 }
@@ -29,26 +31,22 @@ extension Log {
             if !budget.isExhausted { sweep.definitions = definitions }
             return true
         }
-        guard let positions = sweep.indexes.next(among: fullIndexCount) else { return false }
+        guard let positions = sweep.indexes.next(among: fullIndexCount) else { return markExpired(in: &sweep, at: now) }
         for key in topics.needingMaintenance(in: positions) {
             topics[key]?.pruneDuplicates()
             dropOldRows(of: key, replacedThrough: durableThrough)
         }
         return true
     }
-}
 
-/// Divides the positions of a list into steps. It starts at the end, because a removal moves the list's last element
-/// into the gap. So a removal can cause a second visit, but never a missed one.
-private struct Countdown: Sendable {
-    private static let stepSize = 256
-
-    private var end = Int.max
-
-    /// The next positions in a list that now has `count` elements; nil if none remain.
-    mutating func next(among count: Int) -> Range<Int>? {
-        let upper = min(end, count)
-        end = max(0, upper - Self.stepSize)
-        return upper > 0 ? end..<upper : nil
+    private mutating func markExpired(in sweep: inout RetentionSweep, at now: WallTime) -> Bool {
+        let checks = min(settings.expiryBudget - sweep.expiryChecks, settings.skipLimit)
+        guard checks > 0 else { return false }
+        var budget = ExpiryBudget(checks: checks, marks: settings.skipLimit)
+        var expired = DeadBytes()
+        let hasMore = compaction.expirySweep.advance(in: &topics, at: now, budget: &budget) { expired.add($0) }
+        markDead(expired)
+        sweep.expiryChecks = hasMore ? sweep.expiryChecks + checks - budget.checks : settings.expiryBudget
+        return true
     }
 }

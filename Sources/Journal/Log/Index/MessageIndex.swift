@@ -380,7 +380,7 @@ package struct MessageIndex: Sendable {
     }
 
     /// Updates the location of a message after its segment was rewritten, and clears its damage mark. Returns false if
-    /// the message is not retained.
+    /// the message is not retained, or is marked as expired.
     @discardableResult
     mutating func move(_ partition: Partition, sequence: UInt64, to position: Int, size: Int) -> Bool {
         guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else {
@@ -392,7 +392,7 @@ package struct MessageIndex: Sendable {
         partitions[number][index] = entry
         if flags.contains(.damaged) { extras.value.editCount += 1 }
         if flags.isSuperset(of: [.damaged, .hasCopies]) { restoreCopy(number, index) }
-        return true
+        return !flags.contains(.expired)
     }
 
     /// Puts a repaired message back into the index of duplicates. If the message has no duplicates any more, clears the
@@ -480,9 +480,9 @@ package struct MessageIndex: Sendable {
 
     /// Marks newly expired messages. For each of them, `onExpiry` gets the index entry as it was before being marked.
     ///
-    /// - Returns: the position at which to continue if the budget (see ``ExpirySweep``) has run out; otherwise nil.
+    /// - Returns: the position at which to continue if the budget has run out; otherwise nil.
     package mutating func expire(
-        at now: WallTime, from start: EntryPosition, budget: inout Int, onExpiry: (Entry) -> Void
+        at now: WallTime, from start: EntryPosition, budget: inout ExpiryBudget, onExpiry: (Entry) -> Void
     ) -> EntryPosition? {
         guard expiring > 0 else { return nil }
         var expiredCount = 0
@@ -501,21 +501,28 @@ package struct MessageIndex: Sendable {
         return nil
     }
 
-    /// Removes each entry of the given segments if `isDead` returns true for that entry.
-    package mutating func remove(inSegments segments: Set<UInt32>, where isDead: (Entry) -> Bool) {
-        for number in partitions.indices {
-            // Remove the entries in batches, because unpacking them all at once would take too much memory. Each batch
-            // rebuilds the partition's list of blocks. To limit the number of rebuilds, a large partition uses larger
-            // batches.
-            let limit = max(4_096, partitions[number].count / 64)
-            var start = 0
-            while true {
-                let dead = partitions[number].indices(inSegments: segments, from: start, limit: limit, where: isDead)
-                for entry in partitions[number].remove(at: dead) { forget(entry) }
-                guard dead.count == limit, let last = dead.last else { break }
-                start = last + 1 - limit
-            }
+    /// Removes one batch of a partition's entries: those in the given segments for which `isDead` returns true.
+    ///
+    /// - Parameters:
+    ///   - sequence: only entries after this local sequence number are checked.
+    ///   - budget: pays 1 for each of the segments' entries that is checked.
+    /// - Returns: the `sequence` for the next batch; nil if the partition is done.
+    package mutating func remove(
+        inSegments segments: Set<UInt32>, of partition: Partition, after sequence: UInt64, budget: inout SkipBudget,
+        where isDead: (Entry) -> Bool
+    ) -> UInt64? {
+        guard let number = number(known: partition) else { return nil }
+        // A batch is unpacked, so it must be small. But each batch rebuilds the partition's list of blocks, so a large
+        // partition uses larger batches.
+        let limit = min(max(4_096, partitions[number].count / 64), max(1, budget.remaining))
+        let start = partitions[number].firstIndex { $0.sequence > sequence }
+        let dead = partitions[number].indices(inSegments: segments, from: start, limit: limit) { entry in
+            budget.spend()
+            return isDead(entry)
         }
+        let removed = partitions[number].remove(at: dead)
+        for entry in removed { forget(entry) }
+        return removed.count == limit ? removed.last?.sequence : nil
     }
 
     /// A table drops its old row versions once they take this many bytes on disk, however few they are.

@@ -18,6 +18,8 @@ package struct MessageIndexes: Sequence, Sendable {
     var keys: [TopicGeneration] { full.keys + singles.keys }
     /// The topics that are not stored as a ``SingleMessage``.
     var keysOfFullIndexes: [TopicGeneration] { full.keys }
+    /// The number of topics that are not stored as a ``SingleMessage``.
+    var fullCount: Int { full.count }
 
     /// The last offset of each partition of each disk topic.
     func headsOnDisk(in registry: Registry) -> PagedArray<Checkpoint.Head> {
@@ -55,28 +57,42 @@ package struct MessageIndexes: Sequence, Sendable {
         positions.compactMap { full[valueAt: $0].needsMaintenance ? full.key(at: $0) : nil }
     }
 
-    /// The topics that may have a matching entry in one of the segments. The search is fast, because it expands no
-    /// compact index and unpacks no entries.
+    /// A position in a search of all topics. The collection may change between the steps of the search.
+    struct Search: Sendable {
+        fileprivate var singles = Countdown()
+        fileprivate var full = Countdown()
+
+        init() {}
+    }
+
+    /// Checks the next few topics, and returns those that may have a matching entry in one of the segments. Returns nil
+    /// at the end. The search is fast, because it expands no compact index and unpacks no entries.
     func candidates(
-        inSegments segments: Set<UInt32>, where matches: (Entry) -> Bool = { _ in true }
-    ) -> [TopicGeneration] {
-        guard let first = segments.min(), let last = segments.max() else { return [] }
+        inSegments segments: Set<UInt32>, continuing search: inout Search, where matches: (Entry) -> Bool
+    ) -> [TopicGeneration]? {
+        guard let first = segments.min(), let last = segments.max() else { return nil }
         func isWanted(_ entry: Entry) -> Bool {
             (first...last).contains(entry.segment) && matches(entry) && segments.contains(entry.segment)
         }
-        var found: [TopicGeneration] = []
-        for position in 0..<full.count {
+        // The compact indexes come first, so that the search also finds one that is expanded meanwhile.
+        if let positions = search.singles.next(among: singles.count) {
+            return positions.compactMap { position in
+                guard case .onDisk(let stored) = singles[valueAt: position], isWanted(stored.entry) else { return nil }
+                return singles.key(at: position)
+            }
+        }
+        return search.full.next(among: full.count)?.compactMap { position in
             let partitions = full[valueAt: position].partitions
-            if partitions.contains(where: { $0.mayHaveEntry(inSegments: first...last, where: isWanted) }) {
-                found.append(full.key(at: position))
-            }
+            let isCandidate = partitions.contains { $0.mayHaveEntry(inSegments: first...last, where: isWanted) }
+            return isCandidate ? full.key(at: position) : nil
         }
-        for position in 0..<singles.count {
-            if case .onDisk(let stored) = singles[valueAt: position], isWanted(stored.entry) {
-                found.append(singles.key(at: position))
-            }
-        }
-        return found
+    }
+
+    /// The topics that may have an entry in one of the segments. Checks all topics without a break.
+    func candidates(inSegments segments: Set<UInt32>) -> [TopicGeneration] {
+        var (search, keys) = (Search(), [TopicGeneration]())
+        while let found = candidates(inSegments: segments, continuing: &search, where: { _ in true }) { keys += found }
+        return keys
     }
 
     /// Those of the origins from which no topic retains a message. Does not expand a compact index.
@@ -96,7 +112,11 @@ package struct MessageIndexes: Sequence, Sendable {
     }
 
     /// The topics with messages that have a time to live and are not marked as expired yet.
-    package var withExpiringMessages: [TopicGeneration] { full.compactMap { $0.value.expiring > 0 ? $0.key : nil } }
+    ///
+    /// - Parameter positions: the full indexes to check (see ``position(of:)``).
+    package func withExpiringMessages(in positions: Range<Int>) -> [TopicGeneration] {
+        positions.compactMap { full[valueAt: $0].expiring > 0 ? full.key(at: $0) : nil }
+    }
 
     /// The approximate memory used by each topic's index, in bytes. Omits topics stored as a ``SingleMessage``.
     /// Each element is computed when it is read.

@@ -197,23 +197,24 @@ struct PartitionIndex: Sendable {
 
     /// Flags the entries that have expired by `now`. Calls `onExpiry` with each newly flagged entry as it was before.
     ///
-    /// - Parameters:
-    ///   - start: the index of the first entry to check.
-    ///   - budget: decreases by 1 for each entry that is checked but not flagged.
+    /// - Parameter start: the index of the first entry to check.
     /// - Returns: the index at which to continue if the budget has run out; otherwise nil.
-    mutating func expire(at now: WallTime, from start: Int, budget: inout Int, onExpiry: (Entry) -> Void) -> Int? {
+    mutating func expire(
+        at now: WallTime, from start: Int, budget: inout ExpiryBudget, onExpiry: (Entry) -> Void
+    ) -> Int? {
         let time = Entry.column(ofExpiry: now.milliseconds)
         let candidates = storage.indices(from: start) { $0.bounds(ofColumn: Entry.Column.expiry).lowerBound <= time }
         for index in candidates {
             var entry = storage[index]
-            guard entry.isExpired(at: now), !entry.flags.contains(.expired) else {
-                budget -= 1
-                if budget <= 0 { return index + 1 }
-                continue
+            if entry.isExpired(at: now), !entry.flags.contains(.expired) {
+                onExpiry(entry)
+                entry.flags.insert(.expired)
+                storage[index] = entry
+                budget.marks -= 1
+            } else {
+                budget.checks -= 1
             }
-            onExpiry(entry)
-            entry.flags.insert(.expired)
-            storage[index] = entry
+            if budget.isExhausted { return index + 1 }
         }
         return nil
     }
