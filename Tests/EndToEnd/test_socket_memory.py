@@ -15,7 +15,7 @@ from bystanders import MEBIBYTE, memory
 from cluster import Cluster, eventually
 from crowd import DISCONNECTED, address, despite_eviction, evicted, parsed, raise_own_limit, raw
 from live import LIMIT
-from node_threads import frozen, loop_threads
+from node_threads import frozen, loop_threads, named_threads
 from test_floods import dial
 from test_strangers import GREETING
 from tokens import auth_flags, token
@@ -129,11 +129,12 @@ def test_one_broadcast_cannot_fill_the_memory_with_socket_buffers(small):
         assert max(peak[0], sum(send_queues(small))) < 2 * MEMORY
 
 
-def test_the_node_frees_unread_input_while_its_event_loops_are_blocked(small):
+def test_the_node_frees_unread_input_while_its_event_loops_and_its_memory_guard_are_blocked(small):
     with contextlib.ExitStack() as stack:
         wires = [stack.enter_context(raw(small, f"/live?token={ROOT}")[0]) for _ in range(4_000)]
         for loop in loop_threads(small):
             stack.enter_context(frozen(loop))
+        stack.enter_context(frozen(named_threads(small, "roost-memory")[0], is_loop=False))
         for wire in wires:
             with contextlib.suppress(ConnectionError):
                 wire.sendall(bytes(RECEIVE_BUFFER))

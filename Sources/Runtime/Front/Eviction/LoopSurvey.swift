@@ -69,9 +69,6 @@ struct LoopSurvey {
         wait(for: Array(byLoop.keys))
     }
 
-    /// Counts connections that were evicted without their loops. The metrics add up all loops, so any loop will do.
-    func countEvictions(_ count: Int) { ports.first?.run { $0.counters[.evicted] += UInt64(count) } }
-
     /// Sleeps for at least `pause`, and collects late answers meanwhile.
     mutating func sleep(for pause: Duration) {
         let end = LinkClock.now() + pause

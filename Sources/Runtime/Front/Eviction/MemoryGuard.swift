@@ -41,8 +41,16 @@ package struct MemoryGuard: Sendable {
             includesSockets: true)
     }
 
+    /// The fastest expected growth of memory use, in bytes per millisecond (about 2 GB/s).
+    private static let growthRate = 2 << 20
+    /// The shortest and the longest time between two measurements of memory use.
+    private static let intervals: ClosedRange<Duration> = .milliseconds(50) ... .seconds(2)
+
     private let mailbox = DiskMailbox<LoopSurvey.Event>()
     private let thread: LinkThread
+    private let socketsStop = DiskMailbox<Void>()
+    /// Runs the ``SocketEviction``; nil if the gauge ignores sockets.
+    private let socketsThread: LinkThread?
 
     /// Starts to watch the memory.
     ///
@@ -68,12 +76,34 @@ package struct MemoryGuard: Sendable {
                 lastResortTime: lastResortTime, logger: logger, setShortage: setShortage, setPressure: setPressure)
             watch.run(defragment: defragment, drainSuspendedUsers: drainSuspendedUsers)
         }
+        socketsThread = gauge.includesSockets ? Self.watchSockets(limit, ports, logger, until: socketsStop) : nil
     }
 
-    /// Ends the guard's thread. Call it once, before the event loops stop. It does not wait for any event loop.
+    private static func watchSockets(
+        _ limit: Int, _ ports: [FrontPort], _ logger: Logger, until stop: DiskMailbox<Void>
+    ) -> LinkThread {
+        LinkThread(name: "roost-sockets") {
+            // The metrics add up all loops, so any loop can count the resets.
+            let eviction = SocketEviction(limit: limit, logger: logger) { count in
+                ports.first?.run { $0.counters[.evicted] += UInt64(count) }
+            }
+            eviction.run(until: stop)
+        }
+    }
+
+    /// How long a thread may sleep before the memory use can have grown by `byteCount`.
+    ///
+    /// - Parameter shortest: nil for the usual minimum of 50 ms.
+    static func pause(beforeFilling byteCount: Int, atLeast shortest: Duration? = nil) -> Duration {
+        min(max(.milliseconds(byteCount / growthRate), shortest ?? intervals.lowerBound), intervals.upperBound)
+    }
+
+    /// Ends the guard's threads. Call it once, before the event loops stop. It does not wait for any event loop.
     package func stop() {
         mailbox.put(.stop)
+        socketsStop.put(())
         thread.join()
+        socketsThread?.join()
     }
 
     /// Returns free heap pages to the operating system.
@@ -88,11 +118,6 @@ package struct MemoryGuard: Sendable {
 
 /// The work and the state of the ``MemoryGuard``'s thread.
 private struct MemoryWatch {
-    /// The fastest expected growth of memory use, in bytes per millisecond (about 2 GB/s). It determines how long the
-    /// guard can safely sleep between measurements.
-    private static let growthRate = 2 << 20
-    /// The shortest and the longest time between two measurements of memory use, in milliseconds.
-    private static let intervals = 50...2_000
     private static let warningInterval: Duration = .seconds(60)
     /// How long memory use may stay at the critical level before the node refuses messages. During this time, the guard
     /// tries to free memory by closing connections. The node also waits this long before it tells its peers.
@@ -157,26 +182,19 @@ private struct MemoryWatch {
     /// Watches the memory until the guard is stopped.
     mutating func run(defragment: () -> Void, drainSuspendedUsers: () -> [String]) {
         var fragmentation = FragmentationWatch(limit: limit)
-        let sockets = SocketEviction(limit: limit, logger: logger) { [loops] count in loops.countEvictions(count) }
         while !loops.isStopped {
             let resident = gauge.resident()
             if fragmentation.isDue(resident: resident, at: LinkClock.now(), unusedBytes: ProcessHeap.unusedBytes) {
                 defragment()
             }
             let total = resident + (gauge.includesSockets ? Self.limitWorkers(of: limit) : 0)
-            let interval = (limit - total) / Self.growthRate
-            var pause = Duration.milliseconds(min(max(interval, Self.intervals.lowerBound), Self.intervals.upperBound))
-            let relieve: () -> Void = { [limit] in
-                if resident > limit { sockets.run() }
-                _ = Self.limitWorkers(of: limit)
-            }
+            var pause = MemoryGuard.pause(beforeFilling: limit - total)
+            let relieve: () -> Void = { [limit] in _ = Self.limitWorkers(of: limit) }
             loops.whileWaiting = total > limit && gauge.includesSockets ? relieve : nil
             if resident <= limit {
                 emergency = MemoryEmergency(limit: limit)
                 endShortage()
             } else {
-                // Sockets come first, because they can fill up while `reduceMemory()` trims and measures the heap.
-                if gauge.includesSockets { sockets.run() }
                 let start = LinkClock.now()
                 // If no connection can be closed, memory use may stay high, and the expensive `reduceMemory()` runs
                 // again and again. Sleep at least ten times as long as the call took, to limit its CPU use.

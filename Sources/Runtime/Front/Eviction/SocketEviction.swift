@@ -4,12 +4,16 @@ import Logging
 import Model
 import Synchronization
 
-/// Resets clients' sockets from the ``MemoryGuard``'s thread, without the help of their event loops.
+/// Resets clients' sockets when their buffers fill the node's memory.
 ///
-/// Clients can fill their receive buffers however busy the loops are. A loop that is flooded in this way can take
-/// seconds to answer the guard.
+/// Clients can fill their receive buffers in a fraction of a second, however busy the node is. An event loop or the
+/// ``MemoryGuard`` can take longer than that for one step. So this work has a thread of its own, and needs no help from
+/// them.
 final class SocketEviction {
     private static let warningInterval: Duration = .seconds(1)
+    /// The shortest time between two checks on a node with many connections. With fewer, it is 50 ms.
+    private static let shortestPause: Duration = .milliseconds(4)
+    private static let manyConnections = 256
     private static let clientPorts = Mutex<Set<UInt16>>([])
 
     /// Allows the eviction of the connections that a listening socket accepts.
@@ -18,7 +22,6 @@ final class SocketEviction {
     private let limit: Int
     private let logger: Logger
     private let countResets: (Int) -> Void
-    private var nextRun = MonotonicTime.zero
     private var nextWarning = MonotonicTime.zero
 
     /// - Parameters:
@@ -29,21 +32,35 @@ final class SocketEviction {
         self.countResets = countResets
     }
 
-    /// Resets sockets if their buffers exceed ``SocketMemory/room(within:)``. During a flood of input, starts as soon
-    /// as they take the node above its limit.
-    func run() {
+    /// Watches the sockets until `stop` gets an element.
+    func run(until stop: DiskMailbox<Void>) {
+        while stop.drain(until: check()).isEmpty {}
+    }
+
+    /// Resets sockets if their buffers exceed ``SocketMemory/room(within:isFlooded:)``. During a flood of input, starts
+    /// as soon as they take the node above its limit.
+    ///
+    /// - Returns: when to check again.
+    private func check() -> MonotonicTime {
         let start = LinkClock.now()
         let room = SocketMemory.room(within: limit, isFlooded: isFlooded)
-        guard start >= nextRun, SocketMemory.exceeds(room) else { return }
-        if resetSockets(toFit: room) == 0 {
+        guard SocketMemory.exceeds(room) else {
+            let isCrowded = SocketMemory.connectionCount > Self.manyConnections
+            let spare = room - SocketMemory.estimatedBuffers
+            let pause = MemoryGuard.pause(beforeFilling: spare, atLeast: isCrowded ? Self.shortestPause : nil)
+            return LinkClock.now() + pause
+        }
+        guard resetSockets(toFit: room) > 0 else {
             // The search may keep failing, for example if the buffers belong to peers. Limit its CPU use.
-            nextRun = start + (LinkClock.now() - start) * 10
-        } else if start >= nextWarning {
+            return start + max((LinkClock.now() - start) * 10, MemoryGuard.pause(beforeFilling: 0))
+        }
+        if start >= nextWarning {
             nextWarning = start + Self.warningInterval
             logger.warning(
                 "socket buffers take the node above limits.memory-bytes: it resets their connections",
                 metadata: ["limit": "\(limit)"])
         }
+        return start
     }
 
     /// Whether unread input takes more than a third of the memory.
@@ -55,6 +72,8 @@ final class SocketEviction {
         let sockets = SocketMemory.descriptors.compactMap { descriptor in
             memory(of: descriptor, at: ports).map { (descriptor: descriptor, memory: $0) }
         }
+        // The guard may have closed connections during the search.
+        guard SocketMemory.lastBuffers > room else { return 0 }
         // Finding the sockets takes longer than resetting them. So free enough to last until the next search ends.
         let margin = isFlooded ? SocketMemory.lastInput / 2 : limit / 8
         let chosen = EvictionOrder.choose(
@@ -66,9 +85,11 @@ final class SocketEviction {
             guard duplicate >= 0 else { continue }
             if let now = memory(of: duplicate, at: ports), now.address == sockets[index].memory.address {
                 // A lingering socket belongs to a connection that is already closed.
-                if !SocketMemory.hasEnded(duplicate) { openCount += 1 }
-                SocketMemory.reset(duplicate)
-                count += 1
+                let isOpen = !SocketMemory.hasEnded(duplicate)
+                if SocketMemory.reset(duplicate) {
+                    count += 1
+                    if isOpen { openCount += 1 }
+                }
             }
             close(duplicate)
         }

@@ -32,8 +32,10 @@ enum SocketMemory {
     /// Call this with 1 for each new connection, and with -1 when it ends.
     static func countConnections(_ change: Int) { connections.add(change, ordering: .relaxed) }
 
+    static var connectionCount: Int { connections.load(ordering: .relaxed) }
+
     /// The ``baseBytes`` of all connections.
-    static var baseTotal: Int { connections.load(ordering: .relaxed) * baseBytes }
+    static var baseTotal: Int { connectionCount * baseBytes }
 
     /// The memory of all sockets in bytes, with their buffers as they were last measured.
     static var lastTotal: Int { baseTotal + lastBuffers }
@@ -82,6 +84,9 @@ enum SocketMemory {
     /// The result of the last measurement, in bytes.
     static var lastBuffers: Int { total.load(ordering: .relaxed) }
 
+    /// Like ``lastBuffers``, but adds what the machine's sockets have gained since.
+    static var estimatedBuffers: Int { lastBuffers + max(0, machineGrowth ?? 0) }
+
     /// The part of ``lastBuffers`` that is unread input, in bytes.
     static var lastInput: Int { input.load(ordering: .relaxed) }
 
@@ -101,12 +106,13 @@ enum SocketMemory {
     }
 
     /// Resets a TCP connection, which frees its buffers at once. The descriptor stays open. Its owner sees the same
-    /// error as after a reset by the client.
-    static func reset(_ descriptor: CInt) {
+    /// error as after a reset by the client. Returns false if the system refuses.
+    @discardableResult
+    static func reset(_ descriptor: CInt) -> Bool {
         // Connecting to `AF_UNSPEC` dissolves the association (connect(2)).
         var nowhere = sockaddr()
         nowhere.sa_family = sa_family_t(AF_UNSPEC)
-        _ = connect(descriptor, &nowhere, socklen_t(MemoryLayout<sockaddr>.size))
+        return connect(descriptor, &nowhere, socklen_t(MemoryLayout<sockaddr>.size)) == 0
     }
 
     /// Returns the memory of all buffers, in bytes. This can take one system call for each descriptor.
