@@ -369,7 +369,7 @@ def test_a_half_close_drops_pipelined_http_requests_only_above_64_kib(count, ans
     head = b"POST /api/v1/topics/order/messages HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
     head += b"Content-Length: 3970\r\n\r\n"
     # The sockets of a node with less memory are too small for all requests.
-    with Cluster(1, "--limits-memory-bytes", str(2 << 30)) as cluster, live(cluster[0]) as reader:
+    with Cluster(1, "--limits-memory-bytes", str(4 << 30)) as cluster, live(cluster[0]) as reader:
         reader.create("order")
         with connection(cluster[0]) as wire, wire.makefile("rb") as stream:
             with stopped(cluster[0]):

@@ -52,6 +52,13 @@ def test_a_connection_has_a_small_buffer_before_the_node_accepts_it(small):
         assert buffer_size(small, wire) == INITIAL
 
 
+@pytest.mark.parametrize("mebibytes, size", [(512, 16_384), (1_024, 32_768), (2_048, 65_536)])
+def test_the_first_buffer_depends_on_the_memory(mebibytes, size):
+    with Cluster(1, "--limits-memory-bytes", str(mebibytes * MEBIBYTE)) as cluster, connection(cluster[0]) as wire:
+        eventually("the connection exists", lambda: buffer_size(cluster[0], wire))
+        assert buffer_size(cluster[0], wire) == size
+
+
 @pytest.mark.parametrize("start", [upload_over_websocket, upload_over_http])
 def test_uploads_grow_a_buffer_within_a_budget_that_closed_connections_refill(small, start):
     # If closed connections kept their share, the budget would allow the largest size only about 70 times.

@@ -20,13 +20,14 @@ final class ReceiveBudget: Sendable {
     fileprivate let initialBytes: Int
     private let freeBytes: Mutex<Int>
 
-    /// Returns nil if the node has enough memory to leave the buffers to the kernel: 2 GiB or more.
+    /// Returns nil if the node has enough memory to leave the buffers to the kernel: 4 GiB or more.
     ///
     /// - Parameter memoryLimit: the memory limit of the process in bytes; nil for no limit.
     static func make(memoryLimit: Int?) -> ReceiveBudget? {
         guard let memoryLimit else { return nil }
-        // A full queue of pending connections may take a quarter of the memory.
-        let bytes = memoryLimit / 4 / Int(FrontListener.backlog)
+        // A full queue of pending connections may take an eighth of the memory. A flood also fills a few thousand
+        // sockets before `SocketEviction` catches up, and these must fit between a full node and its container's limit.
+        let bytes = memoryLimit / 8 / Int(FrontListener.backlog)
         guard bytes < systemBytes else { return nil }
         return ReceiveBudget(initialBytes: max(bytes, minimumBytes), growthBytes: memoryLimit / 8)
     }
