@@ -253,7 +253,7 @@ extension Replication {
     /// Works on the queued changes of a peer's interest (its subscribed filters).
     mutating func advanceInterest(on index: LaneIndex, in turn: inout ReplicationTurn) {
         let topics = publishedTopics
-        lanes[index].advanceInterest(topics: topics, ledger: turn.ledger, settings: settings, at: turn.now)
+        lanes[index].advanceInterest(topics: topics, settings: settings, in: &turn)
     }
 }
 

@@ -90,6 +90,7 @@ package struct Replication {
         if isMet {
             returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
+            lanes[index].dropInterest(in: &turn)
         }
         peersVersion += 1
         if isMet { lanes[index] = lane } else { lanes.insert(lane, at: index) }
@@ -143,7 +144,7 @@ package struct Replication {
         guard lanes[index].isReachable != isReachable else { return }
         lanes[index].isReachable = isReachable
         if !isReachable {
-            lanes[index].dropInterest()
+            lanes[index].dropInterest(in: &turn)
             subscribers.forget(peer)
             for series in lanes[index].peerMessages.dropForOutage() { brokenSeries.insert(series) }
             pulls.end(from: peer)

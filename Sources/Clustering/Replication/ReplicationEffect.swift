@@ -41,6 +41,8 @@ package enum ReplicationEffect: Sendable {
     case oversized(NodeID, bytes: Int)
     /// A frame from the peer could not be decoded. It was ignored.
     case malformed(FormatError, from: NodeID)
+    /// Call ``Garbage/free()`` on a thread that may be slow.
+    case free(Garbage)
 }
 
 /// Why a part of the log is read.

@@ -1,5 +1,6 @@
 import Broker
 import Clustering
+import Dispatch
 import Logging
 import Model
 import NIOCore
@@ -566,6 +567,7 @@ package final class ControlDriver: Sendable {
                 core.logger.error(
                     "a peer is too old to read the next record: replication to it has stopped until it is upgraded",
                     metadata: ["peer": "\(peer)", "version": "\(version)"])
+            case .replication(.free(let garbage)): DispatchQueue.global(qos: .utility).async { garbage.free() }
             case .replication(.oversized(let peer, let bytes)): refused(bytes, for: peer, core)
             case .replication(.malformed(let error, let peer)), .malformed(let error, let peer):
                 core.logger.warning(

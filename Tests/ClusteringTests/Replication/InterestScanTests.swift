@@ -187,6 +187,17 @@ struct InterestScanTests {
         #expect(offsets == [1, 1])
     }
 
+    @Test("frees a small change itself, but leaves all filters of a dead peer to another thread")
+    func garbage() throws {
+        var bench = try makeBench()
+        let before = bench.left.garbageCount
+        try subscribe("a/1", id: 1, &bench)
+        #expect(bench.left.garbageCount == before)
+        let peer = bench.right.ledger.origin.node
+        bench.left.act { $0.reachable(peer, false, in: &$1) }
+        #expect(bench.left.garbageCount == before + 1)
+    }
+
     @Test("needs no scan for a filter without wildcards")
     func exact() throws {
         var bench = try makeBench()

@@ -87,6 +87,8 @@ struct LaneEnd {
 
     /// How often this node requested a new connection.
     var cycles = 0
+    /// How many values the core has handed over to be freed.
+    var garbageCount = 0
     /// The outages that this node reported to operators.
     var outages: [String] = []
     /// Each reported list of the peers that are short of memory.
@@ -137,6 +139,7 @@ struct LaneEnd {
             case .peersShortOfMemory(let peers, let severity):
                 shortages.append(peers)
                 severities.append(severity)
+            case .free: garbageCount += 1
             case .readRing, .malformed: break
             }
         }

@@ -255,6 +255,7 @@ package final class VirtualProcess {
         case .laneUp(let peer): world.logEvent("lane up", node: node.index, peer.rawValue)
         case .peersShortOfMemory:
             precondition(world.hasFaultyPeer, "seed \(world.seed): virtual nodes have no memory limit")
+        case .free(let garbage): garbage.free()
         case .oversized(let peer, let bytes):
             preconditionFailure("seed \(world.seed): something for \(peer) has \(bytes) bytes")
         case .outdated(let peer, _):

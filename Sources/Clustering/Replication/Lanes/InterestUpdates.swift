@@ -19,6 +19,7 @@ package struct InterestUpdates {
     /// How many more topics or filters may be handled before this work must pause.
     private var allowance = 0
     private var nextSlice = MonotonicTime.zero
+    private var garbage: [Garbage] = []
 
     private struct Change {
         /// The version that the change applies to; 0 if the change replaces all filters.
@@ -34,7 +35,7 @@ package struct InterestUpdates {
     private struct Scan {
         private(set) var change: Change
         /// Whether the change has too many filters for one step.
-        private let isLarge: Bool
+        let isLarge: Bool
         /// Whether a staged filter relies on ``PublishedTopics``. If so, the scan waits until that list is complete.
         private var needsAllTopics = false
         private var nextFilter: Set<TopicFilter>.Index
@@ -176,7 +177,7 @@ package struct InterestUpdates {
     ) {
         let latest: UInt64 = waiting?.version ?? scan?.change.version ?? applied
         guard base == 0 || base == latest else { return }
-        if base == 0 { waiting = nil }
+        if base == 0, let replaced = waiting.take() { garbage.append(Garbage(replaced)) }
         var change = waiting ?? Change(base: base, version: version)
         change.isMerged = waiting != nil
         waiting = nil  // Avoids a copy of the sets.
@@ -217,9 +218,15 @@ package struct InterestUpdates {
             scan = current
             return nil
         }
+        if current.change.base == 0, interest.version != 0 { garbage.append(Garbage(interest)) }
         current.commit(to: &interest)
+        // A change that replaces all filters shares its tree with `interest`, which must not have to copy it later.
+        if current.isLarge { garbage.append(current.change.base == 0 ? Garbage(current.change) : Garbage(current)) }
         return current.found
     }
+
+    /// Removes and returns the large lists of filters that are no longer needed.
+    mutating func drainGarbage() -> [Garbage] { exchange(&garbage, with: []) }
 
     /// Removes and returns the topics that the running scan has found so far. This node starts to forward them when the
     /// scan is complete. If several filters match a topic, the scan can find it again later.

@@ -149,7 +149,7 @@ struct Lane {
 
     // MARK: The peer's interest
 
-    /// When ``advanceInterest(topics:ledger:settings:at:)`` must be called next.
+    /// When ``advanceInterest(topics:settings:in:)`` must be called next.
     var nextInterestScan: MonotonicTime { interestUpdates.nextDeadline }
 
     /// Queues a change of the peer's interest (its subscribed filters).
@@ -161,9 +161,10 @@ struct Lane {
     /// Applies the subscription changes that the peer has sent, and confirms them to the peer. If the peer has
     /// subscribed to a memory topic, the confirmation includes the offset of this node's latest message in that topic.
     mutating func advanceInterest(
-        topics: PublishedTopics, ledger: any ReplicaLedger, settings: ReplicationSettings, at now: MonotonicTime
+        topics: PublishedTopics, settings: ReplicationSettings, in turn: inout ReplicationTurn
     ) {
-        guard acceptsItems(settings) else { return dropInterest() }
+        guard acceptsItems(settings) else { return dropInterest(in: &turn) }
+        let (ledger, now) = (turn.ledger, turn.now)
         while let names = interestUpdates.advance(&interest, topics: topics, settings: settings, at: now) {
             let marks: [HighWatermark] = ledger.highWatermarks(of: names.filter { !interestAnswer.contains($0) })
             let answer: [LaneItem] = LaneItem.interestConfirmed(version: interest.version, highWatermarks: marks)
@@ -171,6 +172,7 @@ struct Lane {
             interestAnswer = InterestAnswer()
         }
         interestAnswer.add(interestUpdates.drainFound(), ledger: ledger)
+        for garbage in interestUpdates.drainGarbage() { turn.effects.append(.free(garbage)) }
     }
 
     /// Updates the offsets that are prepared for the next confirmation. Call it for every batch.
@@ -180,7 +182,8 @@ struct Lane {
 
     /// Drops this node's copy of the peer's filters, and the queued changes. The next heartbeat reports version 0 to
     /// the peer, which then sends all its filters again.
-    mutating func dropInterest() {
+    mutating func dropInterest(in turn: inout ReplicationTurn) {
+        turn.effects.append(.free(Garbage((interest, interestUpdates, interestAnswer))))
         interest = PeerInterest()
         interestUpdates = InterestUpdates()
         interestAnswer = InterestAnswer()
