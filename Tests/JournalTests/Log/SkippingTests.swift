@@ -220,6 +220,18 @@ struct SkippingTests {
         #expect(page.cursor[Origin.first.partition] == 10_004)
     }
 
+    @Test("returns only N of the last messages, although more arrive while it searches for them")
+    mutating func lastMessagesInBusyTopic() throws {
+        var log = try open(skipLimit: 1_000)
+        try log.store([author.creation(retention: Retention(messages: 30_000))] + mostlyExpired(1_000..<31_000))
+        var writer = author
+        let (page, _) = try perform(request(.history(since: .last(250), until: nil), limit: 1_000), in: &log) { log in
+            try log.store([writer.message(time: 40_000)])
+            _ = log.statistics(of: .news, generation: 1, at: .at(20_000))
+        }
+        #expect(page.messages.count == 250 && page.more)
+    }
+
     @Test("reports a gap among the entries that it had skipped before it started again")
     mutating func gapAmongSkippedEntries() throws {
         var records = [author.creation()] + (1...5_000).map { _ in author.message(expiry: 10_000) }

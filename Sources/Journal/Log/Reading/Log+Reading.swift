@@ -221,7 +221,10 @@ struct PageLimits {
     /// - Parameter count: the exact number of messages to put in the page, if that many exist and fit in its byte
     ///   limit. Pass nil to use the message limit of `read`.
     init(_ read: TopicRead, exactly count: Int? = nil) {
-        messages = max(1, count ?? read.messageLimit)
+        var limit = count ?? read.messageLimit
+        // A read that starts again can keep its start (`BackwardSearch.isCostly`), while more messages have arrived.
+        if case .history(.last(let wanted)?, _, _) = read.mode { limit = min(limit, wanted) }
+        messages = max(1, limit)
         mayEndEarly = count == nil
         bytes = read.byteLimit
     }
