@@ -334,7 +334,7 @@ package final class ControlDriver: Sendable {
         if inbox.withLock({ $0.requestWake(if: $0.hasQuietSync) }) { wake() }
     }
 
-    package func wake() { loop.execute { self.core.withLock { self.drain($0) } } }
+    package func wake() { execute { self.core.withLock { self.drain($0) } } }
 
     /// Tells the other nodes which topic filters an event loop has subscribed to or unsubscribed from. Calls
     /// `confirmed` when every reachable member has acknowledged the change.
@@ -370,32 +370,39 @@ package final class ControlDriver: Sendable {
     package func inspect<Result: Sendable>(
         _ body: @escaping @Sendable (ControlPlane, MonotonicTime) -> Result
     ) async throws -> Result {
-        try await submit {
-            self.core.withLock { core in
-                self.drain(core)
-                return body(core.plane, core.clock().monotonic)
+        try await withCheckedThrowingContinuation { continuation in
+            ask({ body($0, self.clock().monotonic) }) { result in
+                guard let result else { return continuation.resume(throwing: EventLoopError.shutdown) }
+                continuation.resume(returning: result)
             }
-        }.get()
+        }
     }
 
     /// Moves the records that are kept for peers to new memory. See ``FragmentationWatch``.
-    func defragment() {
-        let _: EventLoopFuture<Void> = submit { self.core.withLock { $0.defragment() } }
-    }
+    func defragment() { execute { self.core.withLock { $0.defragment() } } }
 
-    /// Answers the pending `inspect` and `ask` calls, and refuses later ones. Call it before the event loop shuts down.
+    /// Answers the pending `inspect` and `ask` calls, and refuses later ones. Call it before the event loop shuts
+    /// down. Other threads may still post inputs afterwards, but these are ignored.
     package func end() async {
-        let last = hasEnded.withLock { hasEnded in
-            hasEnded = true
-            return loop.submit {}
+        guard !hasEnded.withLock({ exchange(&$0, with: true) }) else { return }
+        await withCheckedContinuation { continuation in
+            loop.execute {
+                self.core.withLock { core in
+                    core.timer.take()?.cancel()
+                    core.host = nil
+                }
+                continuation.resume()
+            }
         }
-        // This fails only if the loop has already shut down. In that case, no calls are waiting for an answer.
-        _ = try? await last.get()
     }
 
-    private func submit<Result: Sendable>(_ body: @escaping @Sendable () throws -> Result) -> EventLoopFuture<Result> {
+    /// Schedules `task` on the control loop. Returns false instead after ``end()``, because an event loop that has shut
+    /// down drops its tasks and reports an error.
+    @discardableResult
+    private func execute(_ task: @escaping @Sendable () -> Void) -> Bool {
         hasEnded.withLock { hasEnded in
-            hasEnded ? loop.makeFailedFuture(EventLoopError.shutdown) : loop.submit(body)
+            if !hasEnded { loop.execute(task) }
+            return !hasEnded
         }
     }
 
@@ -407,12 +414,13 @@ package final class ControlDriver: Sendable {
     package func ask<Answer: Sendable>(
         _ body: @escaping @Sendable (ControlPlane) -> Answer, answer: @escaping @Sendable (Answer?) -> Void
     ) {
-        submit {
+        let isQueued = execute {
             self.core.withLock { core in
                 self.drain(core)
                 answer(body(core.plane))
             }
-        }.whenFailure { _ in answer(nil) }
+        }
+        if !isQueued { answer(nil) }
     }
 
     private func drain(_ core: Core) {

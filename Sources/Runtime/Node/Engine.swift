@@ -285,6 +285,11 @@ package final class Engine: Sendable {
         log.close()
         lock.release()
         await control.end()
+    }
+
+    /// Ends the control loop's thread. Call it after ``stop(timeout:)``, when the front has stopped too. Until then, a
+    /// client can start a query, whose timers run on that thread.
+    package func shutDownLoop() async {
         do { try await group.shutdownGracefully() } catch {
             logger.warning("the control loop did not stop cleanly", metadata: ["error": "\(error)"])
         }

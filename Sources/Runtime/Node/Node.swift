@@ -158,6 +158,7 @@ package enum Node {
             memoryGuard?.stop()
             await endpoint?.close()
             await engine.stop(timeout: .zero)
+            await engine.shutDownLoop()
             throw failure(error, configuration)
         }
         let listenAddresses = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(

@@ -39,6 +39,7 @@ struct NodeStop {
         do { try await group.shutdownGracefully() } catch {
             logger.warning("the event loops for clients did not stop cleanly", metadata: ["error": "\(error)"])
         }
+        await engine.shutDownLoop()
     }
 
     /// Moves all clients to other nodes within `window`, and waits until they have disconnected.
