@@ -9,7 +9,7 @@ struct Checkpoint: Sendable {
     var holds: [NameHold] = []
     var vector = VersionVector()
     /// The last known offset of every partition, grouped by topic.
-    var heads = PagedArray<Head>()
+    var heads = PartitionHeads.none
     var forgotten: [NodeID: Epoch] = [:]
     var lastTimes: [Origin: HybridTime] = [:]
     var lastSequence: UInt64 = 0
@@ -67,7 +67,7 @@ struct Checkpoint: Sendable {
         registry.encodeAfterTopics(
             into: &writer, withDepartures: version > 1, withSchedules: version > 2, withPurges: version > 3)
         vector.encode(into: &writer)
-        writer.varint(UInt64(heads.count))
+        writer.varint(UInt64(heads.all.count { _ in true }))
         let beforeHeads = writer.bytes
         writer = ByteWriter()
         writer.varint(UInt64(forgotten.count))
@@ -157,7 +157,7 @@ struct EncodedCheckpoint: Sendable {
     fileprivate let beforeTopics: [UInt8]
     fileprivate let topics: [TopicEntry]
     fileprivate let beforeHeads: [UInt8]
-    fileprivate let heads: PagedArray<Checkpoint.Head>
+    fileprivate let heads: PartitionHeads
     fileprivate let afterHeads: [UInt8]
 
     /// Writes and syncs the file, atomically.
@@ -189,7 +189,7 @@ struct EncodedCheckpoint: Sendable {
         if !writer.bytes.isEmpty { try body(writer.bytes) }
         writer.truncate(to: 0)
         try body(beforeHeads)
-        for head in heads {
+        for head in heads.all {
             writer.string(head.topic.text)
             writer.origin(head.partition.origin)
             writer.varint(UInt64(head.partition.generation))

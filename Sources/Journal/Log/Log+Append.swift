@@ -256,6 +256,10 @@ extension Log {
         let known: UInt64 = registry.entry(change.name)?.revision ?? 0
         let transition = registry.merge(change, stamp: stamp)
         if let transition { heldNames.apply(transition, madeAt: stamp.time.wall, now: lastKnownTime) }
+        // The durability decides whether a checkpoint lists the topic.
+        if let after = transition?.after {
+            topics.noteChange(of: TopicGeneration(name: after.name, generation: after.generation))
+        }
         if let transition, let before = transition.before {
             dropIfEnded(TopicGeneration(name: before.name, generation: before.generation))
             // A creation can replace the retention too, when it wins a merge. The loser's limits must not apply then.

@@ -7,15 +7,31 @@ extension Log {
     package mutating func writeCheckpoint() throws(StorageError) {
         finishRemovals()
         try syncNow()
-        let (name, content) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
+        let heads = finishInventory(rewriting: nil).heads
+        let (name, content) = (
+            Checkpoint.name(of: appendedThrough), checkpoint(durable: durable, heads: heads).encode()
+        )
         try withReserve { log throws(StorageError) in try content.write(to: name, in: log.storage) }
         try adoptCheckpoint(name, of: appendedThrough)
     }
 
+    /// Finishes the running inventory, or makes a whole one without a break.
+    ///
+    /// - Parameter segment: the segment to rewrite; nil for none. It must be that of the running inventory.
+    mutating func finishInventory(
+        rewriting segment: UInt32?
+    ) -> (heads: PartitionHeads, topicsInSegment: [TopicGeneration]) {
+        let inventory = compaction.inventory.take() ?? TopicInventory(of: &topics, segment: segment)
+        precondition(segment == nil || segment == inventory.segment, "the inventory is for another segment")
+        return inventory.finish(in: &topics, registry: registry)
+    }
+
+    mutating func cancelInventory() { compaction.inventory.take()?.cancel(in: &topics) }
+
     /// Builds a checkpoint of the current state. Encoding it takes much longer, and any thread may do that.
     ///
     /// - Parameter durable: a location in the log. Do not write the checkpoint until the log is synced up to there.
-    func checkpoint(durable: LogLocation) -> Checkpoint {
+    func checkpoint(durable: LogLocation, heads: PartitionHeads) -> Checkpoint {
         var checkpoint = Checkpoint()
         checkpoint.registry = registry
         checkpoint.holds = heldNames.snapshot(at: lastKnownTime)
@@ -24,7 +40,7 @@ extension Log {
         checkpoint.lastTimes = epochs.lastTimes
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
-        checkpoint.heads = topics.headsOnDisk(in: registry)
+        checkpoint.heads = heads
         return checkpoint
     }
 

@@ -44,6 +44,7 @@ struct LogLoop: ~Copyable {
     /// The earliest time for the next checkpoint between two regular compactions. Checkpoints are costly, and any
     /// topic's owner can make the log owe one.
     private var earlyCheckpointAt = MonotonicTime.zero
+    private var isPreparingCheckpoint = false
     /// The log's last local sequence number when the latest sweep began.
     private var compactedThrough: UInt64
     /// When to write the next batch of background records, which are records that no publisher is waiting for. The
@@ -133,9 +134,7 @@ struct LogLoop: ~Copyable {
                 checkIndex(mayHaveShrunk: true)
                 writeRepairs()
             }
-            if log.owesCheckpoint, pausedSweep == nil, clocks().monotonic >= earlyCheckpointAt,
-                let ticket = log.beginCheckpoint()
-            {
+            if let ticket = beginEarlyCheckpoint() {
                 earlyCheckpointAt = clocks().monotonic + settings.compactionInterval
                 isCompacting = true
                 compactions.put(ticket)
@@ -188,7 +187,7 @@ struct LogLoop: ~Copyable {
             return now
         }
         if pausedSweep != nil || compactionOutcome != nil || log.hasPendingRemovals { return now }
-        if isShrinkingHistory || !statistics.isEmpty { return now }
+        if isPreparingCheckpoint || isShrinkingHistory || !statistics.isEmpty { return now }
         var next = min(compactAt, now + Self.idleInterval, scrubAt)
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
@@ -572,6 +571,19 @@ struct LogLoop: ~Copyable {
             return done
         }
         return ticket
+    }
+
+    /// Prepares a checkpoint that the log owes. Returns nil if none is due, or if a later call must continue.
+    private mutating func beginEarlyCheckpoint() -> CompactionTicket? {
+        isPreparingCheckpoint = false
+        guard log.owesCheckpoint, pausedSweep == nil, clocks().monotonic >= earlyCheckpointAt else { return nil }
+        let deadline = clocks().monotonic + Self.sweepTurn.shortest
+        while log.advanceInventory() {
+            guard clocks().monotonic >= deadline else { continue }
+            isPreparingCheckpoint = true
+            return nil
+        }
+        return log.beginCheckpoint()
     }
 
     /// Applies the result of the compaction thread. If that takes long, a later call continues.

@@ -15,6 +15,8 @@ package struct CompactionProgress: Sendable {
     /// one that did not.
     var copyLimit = Int.max
     var expirySweep = ExpirySweep()
+    /// The inventory for the next checkpoint; nil if none has been started.
+    var inventory: TopicInventory?
 
     package init() {}
 

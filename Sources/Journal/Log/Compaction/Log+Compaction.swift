@@ -118,24 +118,57 @@ extension Log {
         return ticket
     }
 
-    /// Collects what must be written for a compaction. Returns nil if there is nothing to do.
-    private func nextCompaction() -> CompactionTicket? {
-        let closed = closedSegments.filter { !isInRepair($0) }
-        let dead = deadSegments
-        let sparse = segmentToRewrite(among: closed)
+    /// Performs the next step of preparing a checkpoint. Whatever writes the checkpoint performs the remaining steps
+    /// without a break.
+    ///
+    /// - Returns: false if no step was left. There are no steps if no checkpoint is needed, a compaction is running or
+    ///   the disk is full.
+    package mutating func advanceInventory() -> Bool {
+        if compaction.inventory == nil {
+            guard !compaction.isRunning, !reserve.isShortOfSpace else { return false }
+            // The disk is not full, so the copy of any segment may fit.
+            compaction.copyLimit = .max
+            let sparse = segmentToRewrite(among: closedSegments.filter { !isInRepair($0) })
+            guard needsCheckpoint(dead: deadSegments, sparse: sparse) else { return false }
+            compaction.inventory = TopicInventory(of: &topics, segment: sparse)
+        }
+        return compaction.inventory?.advance(in: topics, registry: registry) ?? false
+    }
+
+    private func needsCheckpoint(dead: [UInt32], sparse: UInt32?) -> Bool {
         // Before a segment can be deleted, a checkpoint must cover all its records. Write that checkpoint as soon as
         // the segment is closed, because the disk may be full by the time we want to delete the segment.
-        let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
+        let isUncovered = closedSegments.contains {
+            !isInRepair($0) && segments[$0].lastSequence > compaction.checkpointed
+        }
+        return !dead.isEmpty || sparse != nil || isUncovered || owesCheckpoint
+    }
+
+    /// Collects what must be written for a compaction. Returns nil if there is nothing to do.
+    private mutating func nextCompaction() -> CompactionTicket? {
+        // A full disk needs the segment that fits best now.
+        if reserve.isShortOfSpace { cancelInventory() }
+        var rewritable = closedSegments.filter { !isInRepair($0) }
+        // An inventory finds the messages of only one segment. Rewriting another would lose its messages.
+        if let inventory = compaction.inventory { rewritable.removeAll { $0 != inventory.segment } }
+        let (dead, sparse) = (deadSegments, segmentToRewrite(among: rewritable))
         var kept = SegmentLengths()
         for number in Set(closedSegments).subtracting(dead) {
             kept.lengths[segments[number].firstSequence] = segments[number].size
         }
-        let needsCheckpoint = !dead.isEmpty || sparse != nil || isUncovered || owesCheckpoint
-        guard needsCheckpoint || kept != compaction.lengths else { return nil }
+        guard needsCheckpoint(dead: dead, sparse: sparse) else {
+            cancelInventory()
+            guard kept != compaction.lengths else { return nil }
+            return CompactionTicket(
+                checkpoint: nil, lengths: kept, knownLengths: compaction.lengths, dead: [], rewriting: nil)
+        }
+        let (heads, keys) = finishInventory(rewriting: sparse)
+        let rewriting = sparse.map { number in
+            SegmentRewriting(of: segments[number], live: liveSequences(in: number, of: keys), durable: durable)
+        }
         return CompactionTicket(
-            checkpoint: needsCheckpoint ? syncedCheckpoint() : nil, lengths: kept, knownLengths: compaction.lengths,
-            dead: dead,
-            rewriting: sparse.map { SegmentRewriting(of: segments[$0], live: liveSequences(in: $0), durable: durable) })
+            checkpoint: syncedCheckpoint(heads: heads), lengths: kept, knownLengths: compaction.lengths, dead: dead,
+            rewriting: rewriting)
     }
 
     /// Chooses the segment whose rewrite frees the most space; nil if no rewrite is worthwhile.
@@ -150,18 +183,18 @@ extension Log {
             ?? sparse.min { segments[$0].rewrittenSize < segments[$1].rewrittenSize }
     }
 
-    private func syncedCheckpoint() -> (SyncTicket, String, Checkpoint) {
+    private func syncedCheckpoint(heads: PartitionHeads) -> (SyncTicket, String, Checkpoint) {
         // Do not use `nextSync()` here. It clears `isDirectoryDirty`, so the next regular sync would skip the
         // directory. If that sync ran before the checkpoint's sync, it would report new files as durable too early.
         let sync = syncTicket()
-        return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)))
+        return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location), heads: heads))
     }
 
-    /// The local sequence numbers of the retained messages in a segment, ascending.
-    private func liveSequences(in number: UInt32) -> [UInt64] {
+    /// The local sequence numbers of these topics' retained messages in a segment, ascending.
+    private func liveSequences(in number: UInt32, of keys: [TopicGeneration]) -> [UInt64] {
         let segment = segments[number]
         var live: [UInt64] = []
-        for key in topics.candidates(inSegments: [number]) {
+        for key in keys {
             guard let topic = topics[key] else { continue }
             for partition in topic.partitions {
                 var index = partition.firstIndex { $0.sequence >= segment.firstSequence }

@@ -145,7 +145,10 @@ extension Log {
         let gone = topics.originsWithoutMessages(among: Set(candidates))
         guard !gone.isEmpty else { return [] }
         // A compact index has no empty partition.
-        for key in topics.keysOfFullIndexes { topics[key]?.forgetPartitions { gone.contains($0.partition.origin) } }
+        func isGone(_ index: PartitionIndex) -> Bool { gone.contains(index.partition.origin) }
+        for key in topics.keysOfFullIndexes where topics[key]?.partitions.contains(where: isGone) == true {
+            topics[key]?.forgetPartitions(where: isGone)
+        }
         let ended = gone.sorted()
         for origin in ended {
             vector.remove(origin)

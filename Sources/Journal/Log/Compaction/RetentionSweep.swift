@@ -1,11 +1,13 @@
 import Model
 
 /// The work that remains in one pass over all topics before a compaction. The pass applies each topic's retention, and
-/// drops old row versions and message ids. It then continues the ``ExpirySweep``.
+/// drops old row versions and message ids. It then continues the ``ExpirySweep``, and makes the
+/// ``TopicInventory``.
 ///
 /// A pass takes many short steps, and the log may change between them. A topic that is added meanwhile can be left for
 /// the next pass. This only delays freeing its space, because reads apply the retention themselves.
 package struct RetentionSweep: Sendable {
+    fileprivate var hasStarted = false
     fileprivate var definitions = Countdown()
     fileprivate var indexes = Countdown()
     /// How much of ``LogSettings/expiryBudget`` the pass has used.
@@ -17,6 +19,8 @@ package struct RetentionSweep: Sendable {
 extension Log {
     /// Performs the next step of a sweep. Returns false if the sweep was already complete.
     package mutating func advance(_ sweep: inout RetentionSweep, at now: WallTime) -> Bool {
+        // The sweep would outdate an inventory that was started for an early checkpoint.
+        if !exchange(&sweep.hasStarted, with: true) { cancelInventory() }
         guard !hasPendingRemovals else {
             continueRemovals()
             return true
@@ -31,7 +35,9 @@ extension Log {
             if !budget.isExhausted { sweep.definitions = definitions }
             return true
         }
-        guard let positions = sweep.indexes.next(among: fullIndexCount) else { return markExpired(in: &sweep, at: now) }
+        guard let positions = sweep.indexes.next(among: fullIndexCount) else {
+            return markExpired(in: &sweep, at: now) || advanceInventory()
+        }
         for key in topics.needingMaintenance(in: positions) {
             topics[key]?.pruneDuplicates()
             dropOldRows(of: key, replacedThrough: durableThrough)

@@ -12,6 +12,8 @@ package struct MessageIndexes: Sequence, Sendable {
     private var full = CompactDictionary<TopicGeneration, MessageIndex>()
     /// The fields of the newest ``CompactRecord``, which the next one may share.
     private var lastCommonFields: CompactRecord.CommonFields?
+    /// The topics that may have changed or moved since ``startTrackingChanges()``; nil if changes are not tracked.
+    private var changed: Set<TopicGeneration>?
 
     package init(deduplication: MessageIndex.Deduplication) { empty = MessageIndex(deduplication: deduplication) }
 
@@ -21,32 +23,46 @@ package struct MessageIndexes: Sequence, Sendable {
     /// The number of topics that are not stored as a ``SingleMessage``.
     var fullCount: Int { full.count }
 
-    /// The last offset of each partition of each disk topic.
-    func headsOnDisk(in registry: Registry) -> PagedArray<Checkpoint.Head> {
-        var heads = PagedArray<Checkpoint.Head>()
-        // A ring buffer does not prove that a topic is a memory topic. A disk topic can have one too, if another node
-        // created a memory topic with the same name.
-        func isDiskTopic(_ key: TopicGeneration) -> Bool { registry.topic(key.name)?.durability == .disk }
-        func add(_ index: MessageIndex, of key: TopicGeneration) {
-            for partition in index.partitions {
-                heads.append(
-                    Checkpoint.Head(
-                        topic: key.name, partition: partition.partition, offset: partition.head,
-                        droppedThrough: partition.droppedThrough, time: partition.lastTime))
+    /// Starts to record which topics change. A ``Search`` visits each unchanged topic exactly once.
+    mutating func startTrackingChanges() { changed = [] }
+
+    /// Returns the topics that may have changed since ``startTrackingChanges()``.
+    mutating func stopTrackingChanges() -> Set<TopicGeneration> { changed.take() ?? [] }
+
+    /// Call this before a topic's index changes, and when its definition changes.
+    @inline(__always)
+    mutating func noteChange(of key: TopicGeneration) { if changed != nil { trackChange(of: key) } }
+
+    private mutating func trackChange(of key: TopicGeneration) {
+        changed?.insert(key)
+        // If the change removes the topic from a dictionary, the last topic moves into the gap.
+        if !full.isEmpty { changed?.insert(full.key(at: full.count - 1)) }
+        if !singles.isEmpty { changed?.insert(singles.key(at: singles.count - 1)) }
+    }
+
+    /// Appends the last offset of each partition of the next few disk topics. Returns false at the end.
+    func appendHeads(
+        continuing search: inout Search, in registry: Registry, to heads: inout PagedArray<Checkpoint.Head>
+    ) -> Bool {
+        if let positions = search.singles.next(among: singles.count) {
+            for position in positions {
+                let (key, single) = (singles.key(at: position), singles[valueAt: position])
+                if case .onDisk(let stored) = single {
+                    heads.append(
+                        Checkpoint.Head(
+                            topic: key.name, partition: Partition(origin: stored.origin, generation: key.generation),
+                            offset: stored.entry.offset, droppedThrough: 0, time: stored.entry.time))
+                } else if registry.topic(key.name)?.durability == .disk {
+                    expanded(single, of: key).appendHeads(of: key, in: registry, to: &heads)
+                }
             }
+            return true
         }
-        for (key, index) in full where index.ring == nil || isDiskTopic(key) { add(index, of: key) }
-        for (key, single) in singles {
-            if case .onDisk(let stored) = single {
-                heads.append(
-                    Checkpoint.Head(
-                        topic: key.name, partition: Partition(origin: stored.origin, generation: key.generation),
-                        offset: stored.entry.offset, droppedThrough: 0, time: stored.entry.time))
-            } else if isDiskTopic(key) {
-                add(expanded(single, of: key), of: key)
-            }
+        guard let positions = search.full.next(among: full.count) else { return false }
+        for position in positions {
+            full[valueAt: position].appendHeads(of: full.key(at: position), in: registry, to: &heads)
         }
-        return heads
+        return true
     }
 
     /// The topics for which ``MessageIndex/needsMaintenance`` is true. It is never true for a ``SingleMessage``, so
@@ -136,6 +152,7 @@ package struct MessageIndexes: Sequence, Sendable {
     package subscript(key: TopicGeneration) -> MessageIndex? {
         get { full[key] ?? singles[key].map { expanded($0, of: key) } }
         _modify {
+            noteChange(of: key)
             if full.index(forKey: key) != nil {
                 defer { shrink(key) }
                 yield &full[key]
@@ -157,19 +174,22 @@ package struct MessageIndexes: Sequence, Sendable {
     /// Call this only for a topic that is likely to grow. If the topic is stored as a compact ``SingleMessage``, this
     /// method expands it into a full index, which uses more memory.
     package mutating func position(of key: TopicGeneration) -> Int? {
+        noteChange(of: key)
         if let position = full.index(forKey: key) { return position }
         guard let single = singles.removeValue(forKey: key) else { return nil }
         full[key] = expanded(single, of: key)
         return full.index(forKey: key)
     }
 
+    /// Use this only just after ``position(of:)``, which records that the topic may change.
     subscript(valueAt position: Int) -> MessageIndex {
         @inline(__always) get { full[valueAt: position] }
         @inline(__always) _modify { yield &full[valueAt: position] }
     }
 
     package mutating func removeValue(forKey key: TopicGeneration) -> MessageIndex? {
-        full.removeValue(forKey: key) ?? singles.removeValue(forKey: key).map { expanded($0, of: key) }
+        noteChange(of: key)
+        return full.removeValue(forKey: key) ?? singles.removeValue(forKey: key).map { expanded($0, of: key) }
     }
 
     /// The time and payload size of a topic's message, if the topic is stored as a ``SingleMessage``. This is much
@@ -222,6 +242,7 @@ package struct MessageIndexes: Sequence, Sendable {
     /// Stores a topic's index in its smallest form.
     mutating func shrink(_ key: TopicGeneration) {
         guard let single = compacted(full[key]) else { return }
+        noteChange(of: key)
         full[key] = nil
         singles[key] = single
     }
@@ -249,6 +270,21 @@ package struct MessageIndexes: Sequence, Sendable {
         case .wholeInMemory(let record, let sequence, let owner):
             let sequenced = Sequenced(sequence: sequence, record: record)
             return MessageIndex(onlyInRing: sequenced, record.message!, owner: owner, empty: empty)
+        }
+    }
+}
+
+extension MessageIndex {
+    /// Appends the last offset of each partition, if this is the index of a disk topic.
+    func appendHeads(of key: TopicGeneration, in registry: Registry, to heads: inout PagedArray<Checkpoint.Head>) {
+        // A ring buffer does not prove that a topic is a memory topic. A disk topic can have one too, if another node
+        // created a memory topic with the same name.
+        guard ring == nil || registry.topic(key.name)?.durability == .disk else { return }
+        for partition in partitions {
+            heads.append(
+                Checkpoint.Head(
+                    topic: key.name, partition: partition.partition, offset: partition.head,
+                    droppedThrough: partition.droppedThrough, time: partition.lastTime))
         }
     }
 }
