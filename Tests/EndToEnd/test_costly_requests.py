@@ -237,6 +237,26 @@ def test_one_large_unsubscribe_costs_as_much_as_many_small_ones(one_loop, wire):
     assert large < TOLERANCE * small
 
 
+def test_new_connections_get_no_messages_of_those_that_still_leave_their_topics(one_loop, wire, connect_client):
+    rooms = [f"rooms/{number}" for number in range(10_000)]
+    ask_all(wire, "create-topic", [{"topicName": room} for room in rooms])
+    leaving = [Wire(one_loop) for _ in range(10)]
+    for client in leaving:
+        client.say("subscribe", id=1, topicName=rooms)
+        await_responses(client, len(rooms))
+    eventually("all have subscribed", lambda: one_loop.metric("roost_subscriptions") == len(leaving) * len(rooms))
+    for client in leaving:
+        client.close()
+    newcomers = []
+    for _ in range(20):
+        newcomers.append(connect_client(one_loop))
+        # A closed session leaves the newest topic last.
+        ask_all(wire, "publish", [{"topicName": rooms[-1], "message": 1}])
+    eventually("no subscription is left", lambda: one_loop.metric("roost_subscriptions") == 0)
+    for client in newcomers:
+        client.expect_nothing_more()
+
+
 def test_typing_costs_the_same_however_many_other_rooms_have_members(one_loop, wire):
     def start_and_stop_typing():
         # Each connection stays below its rate limit for typing.

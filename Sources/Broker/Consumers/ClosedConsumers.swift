@@ -19,13 +19,14 @@ final class ClosedConsumers {
     private let consumers: Consumers
     /// The closed consumers that still have filters, oldest first. See ``removeNextFilter(_:)`` for its bound.
     private var queue = Deque<Entry>()
-    private var rounds = RemovalRounds(.closedConsumers)
+    private var rounds: RemovalRounds
     /// How many more topic names may be checked in this round to start the pending subscriptions of closing consumers.
     private(set) var nameBudget: Int
 
     init(context: ShardContext, consumers: Consumers) {
         self.context = context
         self.consumers = consumers
+        rounds = RemovalRounds(.closedConsumers, limit: context.settings.cleanup.subscriptionsPerRound)
         nameBudget = context.settings.topics.namesPerTurn
     }
 

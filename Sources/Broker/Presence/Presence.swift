@@ -69,6 +69,9 @@ package struct Presence {
     /// Whether a connection is a member of any topic.
     func isMember(_ connection: ConnectionID) -> Bool { members[connection] != nil }
 
+    /// The topics of which a connection is a member, in no particular order.
+    func topics(ofMember connection: ConnectionID) -> [TopicName] { members[connection].map { Array($0.keys) } ?? [] }
+
     /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
     /// - Parameter announced: the number of presence entries that already count towards this event loop's limit.

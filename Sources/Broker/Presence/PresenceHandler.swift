@@ -147,6 +147,9 @@ final class PresenceHandler {
     /// The size of a connection's presence states in bytes.
     func byteCount(of connection: ConnectionID) -> Int { presence.byteCount(of: connection) }
 
+    /// The topics of which a connection is a member, in no particular order.
+    func topics(ofMember connection: ConnectionID) -> [TopicName] { presence.topics(ofMember: connection) }
+
     /// Checks the presence options of a subscription.
     func refusal(of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int)
         -> Refusal?

@@ -44,7 +44,6 @@ extension Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = context.sessions.index(of: connection) else { return }
-        let session = context.sessions[sessionIndex]
         if let end {
             if monitoring.isTracing { monitoring.traceEnd(end, sessionIndex, &turn) }
             context.sessions.noteEnd(end, of: sessionIndex)
@@ -54,22 +53,17 @@ extension Shard {
         turn.cancel(.firstMessage(connection))
         turn.cancel(.listing(connection))
         turn.cancel(.queuedQueries(connection))
-        for id in session.tasks.values.joined().sorted() {
-            context.subscriptions.cancelTask(id, &context.sessions, &turn)
-        }
+        closedSubscriptions.cancelTasks(of: sessionIndex, &turn)
         topicWorker.closed(connection)
         catchUp.closed(connection)
         barriers.closed(connection)
         requests.closed(sessionIndex, &turn)
-        groupMembers.closed(session.participant, &turn)
+        groupMembers.closed(context.sessions[sessionIndex].participant, &turn)
         if let consumer = consumers[connection] { consumerLifecycle.close(consumer, because: nil, &turn) }
         queries.closed(connection, &turn)
         closedSessions.removeFewFeeds(of: sessionIndex, &turn)
         presence.closed(connection, &turn)
-        for filter in session.subscriptions.keys.filter({ !$0.hasWildcard }).sorted() {
-            subscriptionLifecycle.removeSubscription(sessionIndex, filter, &turn)
-        }
-        closedWildcards.removeSubscriptions(of: sessionIndex, &turn)
+        subscriptionLifecycle.closed(sessionIndex, &turn)
         context.delayedPublishers.closed(connection)
         closedSessions.remove(sessionIndex, &turn)
     }
@@ -79,16 +73,16 @@ extension Shard {
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
     /// Runs the next round of cleanup for closed sessions now, instead of in a later iteration of the event loop. Each
-    /// round removes some of their feeds (the delivery state for each topic), and some of their filters.
+    /// round removes some of their feeds (the delivery state for each topic), and some of their subscriptions.
     ///
     /// - Returns: false if there was nothing to clean up.
     package func freeClosedFeeds(into effects: inout [ShardEffect]) -> Bool {
-        guard !closedSessions.isEmpty || !closedConsumers.isEmpty || !closedWildcards.isEmpty else { return false }
+        guard !closedSessions.isEmpty || !closedConsumers.isEmpty || !closedSubscriptions.isEmpty else { return false }
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         closedSessions.roundIsDue(&turn)
         closedConsumers.roundIsDue(&turn)
-        closedWildcards.roundIsDue(&turn)
+        closedSubscriptions.roundIsDue(&turn)
         return true
     }
 
@@ -211,7 +205,7 @@ extension Shard {
             case .parsedPage: catchUp.dropParsedPage()
             case .closedSessions: closedSessions.roundIsDue(&turn)
             case .closedConsumers: closedConsumers.roundIsDue(&turn)
-            case .closedWildcards: closedWildcards.roundIsDue(&turn)
+            case .closedSubscriptions: closedSubscriptions.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)
             case .barrier(let goal): barriers.advance(goal, &turn)

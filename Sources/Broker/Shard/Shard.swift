@@ -19,7 +19,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let catchUp: CatchUp
     let closedSessions: ClosedSessions
     let closedConsumers: ClosedConsumers
-    let closedWildcards: ClosedWildcards
+    let closedSubscriptions: ClosedSubscriptions
     let history: HistoryHandler
     let retained: RetainedHandler
     let numbering: NumberingHandler
@@ -125,11 +125,11 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, consumers: consumers, acknowledger: acknowledger, saver: saver,
             memoryLimiter: memoryLimiter, loader: loader, consumerSender: consumerSender, sharing: sharing,
             consumerLifecycle: consumerLifecycle, groupMembers: groupMembers)
-        closedWildcards = ClosedWildcards(context: context, presence: presence)
+        closedSubscriptions = ClosedSubscriptions(context: context, presence: presence)
         subscriptionLifecycle = SubscriptionLifecycle(
             context: context, topicWork: topicWork, authorizer: authorizer, monitoring: monitoring, feeds: feeds,
             catchUp: catchUp, presence: presence, requests: requests, groupMembers: groupMembers,
-            closedWildcards: closedWildcards)
+            closedSubscriptions: closedSubscriptions)
         let topicUpdater = TopicUpdater(
             context: context, rowDeletions: rowDeletions, queries: queries, presence: presence, groups: groups,
             consumerHandler: consumerHandler, subscriptionLifecycle: subscriptionLifecycle)
@@ -153,7 +153,8 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
             context: context, topicWork: topicWork, authorizer: authorizer, acknowledger: acknowledger,
             monitoring: monitoring, presence: presence, requests: requests, topicHandler: topicHandler,
             groupMembers: groupMembers, groups: groups, subscriptionLifecycle: subscriptionLifecycle,
-            deliverer: deliverer, topicWorker: topicWorker)
+            deliverer: deliverer, topicWorker: topicWorker, closedSessions: closedSessions,
+            closedSubscriptions: closedSubscriptions)
         sessionHandler = SessionHandler(
             context: context, monitoring: monitoring, queries: queries, presence: presence,
             consumerLifecycle: consumerLifecycle, topicWorker: topicWorker)

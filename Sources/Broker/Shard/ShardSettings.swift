@@ -48,6 +48,7 @@ package struct ShardSettings: Sendable {
     static let bufferDivisorInShortage = 16
 
     package var connections = ConnectionSettings()
+    package var cleanup = CleanupSettings()
     package var reads = ReadSettings()
     package var lag = LagSettings()
     package var queries = QueryQueueSettings()
@@ -86,6 +87,19 @@ package struct ShardSettings: Sendable {
         /// each matching topic. The connection holds these start positions until the subscription is set up. Each
         /// queued lookup also counts as one position. At the limit, further subscriptions of this kind wait.
         package let pendingStarts = 8_192
+    }
+
+    /// How an event loop spreads the cleanup after closed sessions. It serves its sockets between two *rounds*.
+    package struct CleanupSettings: Sendable {
+        /// A closing session loses its subscriptions to named topics at once if it has at most this many; default 64.
+        /// The same applies to its feeds, and to the backlogs of its consumer. Subscriptions that are being set up are
+        /// cancelled at once if the session has at most this many pending requests.
+        package var immediateItems = 64
+        /// How many subscriptions of closed sessions one round removes; default 256. It also cancels as many that were
+        /// being set up. Closed consumers have rounds of their own, with the same limit.
+        package var subscriptionsPerRound = 256
+        /// How many feeds of closed sessions, or backlogs of closed consumers, one round removes; default 4,096.
+        package var feedsPerRound = 4_096
     }
 
     /// The limits for catching up and for history requests.

@@ -7,27 +7,24 @@ import Model
 /// class removes them over several iterations of the event loop. Until then, the session's topics still refer to its
 /// index, so no new session may use that index.
 final class ClosedSessions {
-    /// A session with at most this many feeds is removed at once.
-    private static let immediateFeeds = 16_384
-    /// How many feeds are removed before the event loop serves its sockets again.
-    private static let feedsPerRound = 4_096
-
     private let context: ShardContext
     private let feeds: Feeds
     /// The closed sessions that still have feeds, oldest first.
     private var queue = Deque<SessionIndex>()
+    /// The closed sessions that have lost their last feed. The next round removes them.
+    private var emptied: [SessionIndex] = []
 
     init(context: ShardContext, feeds: Feeds) {
         self.context = context
         self.feeds = feeds
     }
 
-    /// Whether no closed session has feeds.
-    var isEmpty: Bool { queue.isEmpty }
+    /// Whether no closed session is left.
+    var isEmpty: Bool { queue.isEmpty && emptied.isEmpty }
 
     /// Removes all feeds of a closing session, unless they are too many.
     func removeFewFeeds(of sessionIndex: SessionIndex, _ turn: inout Turn) {
-        guard context.sessions[sessionIndex].feeds.count <= Self.immediateFeeds else { return }
+        guard context.sessions[sessionIndex].feeds.count <= context.settings.cleanup.immediateItems else { return }
         for topic in context.sessions[sessionIndex].feeds.keys.sorted() { _ = feeds.stop(sessionIndex, topic, &turn) }
     }
 
@@ -37,27 +34,30 @@ final class ClosedSessions {
             return context.sessions.remove(sessionIndex, &turn)
         }
         context.sessions.closeKeepingFeeds(sessionIndex, &turn)
-        if queue.isEmpty { scheduleRound(&turn) }
+        if isEmpty { scheduleRound(&turn) }
         queue.append(sessionIndex)
     }
 
-    /// Removes up to `feedsPerRound` feeds (``TopicFeed``) from the closed sessions. Once a session has no feeds left,
-    /// removes the session too.
+    /// Removes the next portion of feeds, and the sessions that have none left.
     func roundIsDue(_ turn: inout Turn) {
-        var left = Self.feedsPerRound
+        removeFeeds(upTo: context.settings.cleanup.feedsPerRound, &turn)
+        for sessionIndex in exchange(&emptied, with: []) {
+            turn.emit(.freeIndex(context.sessions[sessionIndex].connection))
+            context.sessions.removeClosed(sessionIndex)
+        }
+        if !queue.isEmpty { scheduleRound(&turn) }
+    }
+
+    /// Removes up to `limit` feeds (``TopicFeed``) from the closed sessions.
+    func removeFeeds(upTo limit: Int, _ turn: inout Turn) {
+        var left = limit
         while left > 0, let sessionIndex = queue.popFirst() {
             var walk = FeedWalk()
             let portion = walk.nextPortion(of: context.sessions[sessionIndex], limit: left)
             left -= portion.count
             for topic in portion { _ = feeds.stop(sessionIndex, topic, &turn) }
-            if !walk.isFinished {
-                queue.prepend(sessionIndex)
-            } else {
-                turn.emit(.freeIndex(context.sessions[sessionIndex].connection))
-                context.sessions.removeClosed(sessionIndex)
-            }
+            if walk.isFinished { emptied.append(sessionIndex) } else { queue.prepend(sessionIndex) }
         }
-        if !queue.isEmpty { scheduleRound(&turn) }
     }
 
     private func scheduleRound(_ turn: inout Turn) {

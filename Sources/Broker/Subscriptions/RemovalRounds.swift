@@ -2,15 +2,19 @@ import Model
 
 /// Spreads the removal of filters over several iterations of the event loop, called *rounds*.
 struct RemovalRounds {
-    /// How many filters are removed before the event loop serves its sockets again.
-    private static let filtersPerRound = 256
-
     private let deadline: Deadline
-    private var budget: Int = RemovalRounds.filtersPerRound
+    private let limit: Int
+    private var budget: Int
     private var isScheduled = false
 
-    /// - Parameter deadline: the timer that starts the next round. Call ``start()`` when it is due.
-    init(_ deadline: Deadline) { self.deadline = deadline }
+    /// - Parameters:
+    ///   - deadline: the timer that starts the next round. Call ``start()`` when it is due.
+    ///   - limit: how many filters are removed before the event loop serves its sockets again.
+    init(_ deadline: Deadline, limit: Int) {
+        self.deadline = deadline
+        self.limit = limit
+        budget = limit
+    }
 
     /// Counts one removal. Returns false, and schedules the next round, if this round allows no more.
     mutating func admitRemoval(_ turn: inout Turn) -> Bool {
@@ -30,5 +34,5 @@ struct RemovalRounds {
     }
 
     /// Starts a round with a full budget.
-    mutating func start() { self = RemovalRounds(deadline) }
+    mutating func start() { self = RemovalRounds(deadline, limit: limit) }
 }

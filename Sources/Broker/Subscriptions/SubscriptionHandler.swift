@@ -21,12 +21,15 @@ final class SubscriptionHandler {
     private let subscriptionLifecycle: SubscriptionLifecycle
     private let deliverer: Deliverer
     private let topicWorker: TopicWorker
+    private let closedSessions: ClosedSessions
+    private let closedSubscriptions: ClosedSubscriptions
 
     init(
         context: ShardContext, topicWork: TopicWork, authorizer: Authorizer, acknowledger: Acknowledger,
         monitoring: MonitoringHandler, presence: PresenceHandler, requests: RequestHandler, topicHandler: TopicHandler,
         groupMembers: GroupMemberHandler, groups: QueueGroupHandler, subscriptionLifecycle: SubscriptionLifecycle,
-        deliverer: Deliverer, topicWorker: TopicWorker
+        deliverer: Deliverer, topicWorker: TopicWorker, closedSessions: ClosedSessions,
+        closedSubscriptions: ClosedSubscriptions
     ) {
         self.context = context
         self.topicWork = topicWork
@@ -41,11 +44,15 @@ final class SubscriptionHandler {
         self.subscriptionLifecycle = subscriptionLifecycle
         self.deliverer = deliverer
         self.topicWorker = topicWorker
+        self.closedSessions = closedSessions
+        self.closedSubscriptions = closedSubscriptions
     }
 
     func subscribe(
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
+        // Clients must not be able to add feeds faster than the loop removes those of closed sessions.
+        closedSessions.removeFeeds(upTo: command.filters.count, &turn)
         // A command can subscribe to thousands of topics, all with the same conditions on messages. To save memory,
         // these subscriptions share one selector.
         let selector = Result { () throws(Refusal) -> Selector in
@@ -140,6 +147,7 @@ final class SubscriptionHandler {
             task.interest = context.subscriptions.holdInterest(in: filter, privately: isPrivate, &turn)
         }
         if activateAtOnce(task, sessionIndex, &turn) { return }
+        closedSubscriptions.cancelNextTask(&turn)
         context.sessions[sessionIndex].deferReply()
         context.subscriptions.insertTask(task, as: id, of: sessionIndex, &context.sessions)
         if task.interest == nil { continueSubscribing(id, &turn) }
@@ -310,7 +318,7 @@ final class SubscriptionHandler {
     ///   look up the group. If the loop has not got that far, the method schedules a retry.
     func awaitGroupRecord(_ id: SubscribeTask.ID, through sequence: UInt64, _ turn: inout Turn) {
         guard let task = context.subscriptions[task: id], let name = task.filter.exact, let options = task.group,
-            let generation = task.groupGeneration
+            let generation = task.groupGeneration, context.sessions.index(of: task.connection) != nil
         else { return }
         if deliverer.isBehind, context.topics.deliveredThrough < sequence {
             return turn.schedule(.groupRecord(id, sequence: sequence), at: turn.now.monotonic + .milliseconds(2))
@@ -341,6 +349,8 @@ final class SubscriptionHandler {
     func endWait(of task: SubscribeTask.ID, for id: InterestID, _ turn: inout Turn) {
         guard context.subscriptions.endWait(of: task, for: id) else { return }
         let connection = context.subscriptions[existingTask: task].connection
+        // The tasks of a closed session can stay for a few rounds (``ClosedSubscriptions``).
+        guard context.sessions.index(of: connection) != nil else { return }
         if topicWork.admitConfirmed(of: connection) {
             continueSubscribing(task, &turn)
         } else if context.subscriptions[existingTask: task].isAnnounced {

@@ -14,12 +14,12 @@ final class SubscriptionLifecycle {
     private let presence: PresenceHandler
     private let requests: RequestHandler
     private let groupMembers: GroupMemberHandler
-    private let closedWildcards: ClosedWildcards
+    private let closedSubscriptions: ClosedSubscriptions
 
     init(
         context: ShardContext, topicWork: TopicWork, authorizer: Authorizer, monitoring: MonitoringHandler,
         feeds: Feeds, catchUp: CatchUp, presence: PresenceHandler, requests: RequestHandler,
-        groupMembers: GroupMemberHandler, closedWildcards: ClosedWildcards
+        groupMembers: GroupMemberHandler, closedSubscriptions: ClosedSubscriptions
     ) {
         self.context = context
         self.topicWork = topicWork
@@ -30,7 +30,7 @@ final class SubscriptionLifecycle {
         self.presence = presence
         self.requests = requests
         self.groupMembers = groupMembers
-        self.closedWildcards = closedWildcards
+        self.closedSubscriptions = closedSubscriptions
     }
 
     /// Starts live delivery for a subscription that names a single topic. The client first receives the reply, then a
@@ -142,12 +142,13 @@ final class SubscriptionLifecycle {
             if let refusal = context.sessions[sessionIndex].wildcards.refusal(of: task.filter, for: user, quotas) {
                 // The wildcards of the user's closed sessions count until they are removed, so a retry may succeed.
                 let isUserLimit: Bool = context.sessions[sessionIndex].wildcards.hasRoom(for: task.filter)
-                return isUserLimit && closedWildcards.hasWildcards(of: user) ? .loopIsBehind : refusal
+                return isUserLimit && closedSubscriptions.hasWildcards(of: user) ? .loopIsBehind : refusal
             }
         }
         let address = context.sessions[sessionIndex].address
         if let refusal = presence.refusal(of: task.channel.occupancy, for: task.filter, from: address) {
-            return refusal
+            // The subscriptions of closed sessions count until they are removed, so a retry may succeed.
+            return closedSubscriptions.hasNamedTopics ? .loopIsBehind : refusal
         }
         let limit = context.settings.connections.subscriptions
         guard context.sessions[sessionIndex].subscriptions.count >= limit else { return nil }
@@ -156,7 +157,7 @@ final class SubscriptionLifecycle {
 
     /// Registers a subscription. Returns the presence options of the subscription that it replaces.
     func register(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Command.PresenceOptions {
-        if task.filter.hasWildcard { closedWildcards.removeNextFilter(&turn) }
+        closedSubscriptions.removeNextSubscription(&turn)
         let isReplacing = context.sessions[sessionIndex].subscriptions.containsWithoutCopying(task.filter)
         let old = isReplacing ? context.sessions[sessionIndex].subscriptions[existing: task.filter].occupancy : []
         presence.changeOccupancy(
@@ -385,6 +386,22 @@ final class SubscriptionLifecycle {
         if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }
         if removed.isMember, let name = filter.exact { groupMembers.leaveGroup(in: name, participant, &turn) }
         if removed.holdsInterest { context.subscriptions.releaseInterest(in: filter, &turn) }
+    }
+
+    /// Ends the live subscriptions of a closing session. If it has many, ``ClosedSubscriptions`` removes most of them
+    /// later.
+    ///
+    /// The session always leaves its presence lists at once. Otherwise, someone who creates one of these topics
+    /// meanwhile could see the member's state.
+    func closed(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let immediate: [TopicFilter] =
+            if context.sessions[sessionIndex].subscriptions.count <= context.settings.cleanup.immediateItems {
+                context.sessions[sessionIndex].subscriptions.keys.filter { !$0.hasWildcard }
+            } else {
+                presence.topics(ofMember: context.sessions[sessionIndex].connection).map { TopicFilter($0) }
+            }
+        for filter in immediate.sorted() { removeSubscription(sessionIndex, filter, &turn) }
+        closedSubscriptions.removeSubscriptions(of: sessionIndex, &turn)
     }
 
     /// Cancels the setup of a subscription, and sends the refusal to the client.

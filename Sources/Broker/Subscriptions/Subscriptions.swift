@@ -70,10 +70,10 @@ package struct Subscriptions {
         return removed
     }
 
-    /// Removes a wildcard of a closed session. `remaining` holds the wildcards that this session has left.
+    /// Removes a subscription of a closed session. `remaining` holds the wildcards that this session has left.
     mutating func remove(_ filter: TopicFilter, ofClosed id: ConnectionID, from remaining: inout SessionWildcards) {
         remove(filter, of: id)
-        remaining.remove(filter, &quotas)
+        if filter.hasWildcard { remaining.remove(filter, &quotas) }
     }
 
     private mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {
@@ -101,7 +101,7 @@ package struct Subscriptions {
     }
 
     /// The wildcards that match a topic, with the connections that have subscribed to them. Some of these may have
-    /// closed (``ClosedWildcards``). Adds the work of the search to `steps`.
+    /// closed (``ClosedSubscriptions``). Adds the work of the search to `steps`.
     func wildcards(matching topic: TopicName, steps: inout Int) -> [(filter: TopicFilter, value: ConnectionList)] {
         wildcards.matches(topic, steps: &steps)
     }

@@ -48,6 +48,11 @@ final class VirtualLoop {
             (settings.lag.costlyChecks, settings.lag.steps) = (1, 3)
             (settings.lag.burstMessages, settings.lag.userSteps) = (1, 3)
         }
+        // On these loops, closed sessions leave their topics in tiny steps, so that other inputs arrive meanwhile.
+        if receiversPerStep == 1 {
+            settings.cleanup.immediateItems = 0
+            (settings.cleanup.subscriptionsPerRound, settings.cleanup.feedsPerRound) = (1, 1)
+        }
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
             location: ShardLocation(
@@ -288,7 +293,7 @@ final class VirtualLoop {
         case .leave(let list, let id): lists[list]?.removeAll { $0 == id }
         case .dropList(let list): lists[list] = nil
         case .evict: preconditionFailure("no simulated node limits its memory or its delays")
-        case .freeIndex: preconditionFailure("no simulated session has so many feeds that the shard keeps its index")
+        case .freeIndex: break  // This loop never reuses an index.
         case .fanOut(let list, let item): for receiver in lists[list] ?? [] { write(item, receiver) }
         case .fanOutGap(let list, let topic, let gap):
             for receiver in lists[list] ?? [] { notify(.gap(topic, gap), receiver) }

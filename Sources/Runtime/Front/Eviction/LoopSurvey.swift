@@ -47,7 +47,11 @@ struct LoopSurvey {
         let idle = ports.indices.filter(isIdle)
         for loop in idle {
             unanswered[loop] += 1
-            ports[loop].run { [mailbox] in mailbox.put(.estimated(loop: loop, $0.evictionCandidates())) }
+            ports[loop].run { [mailbox] front in
+                // The memory of closed sessions is in no estimate, so open connections would be closed in their place.
+                front.freeClosedSessions()
+                mailbox.put(.estimated(loop: loop, front.evictionCandidates()))
+            }
         }
         wait(for: idle)
         defer { discardAnswers() }
