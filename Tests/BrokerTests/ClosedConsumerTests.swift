@@ -9,6 +9,7 @@ struct ClosedConsumerTests {
     private static var settings: ShardSettings {
         var settings = ShardSettings()
         settings.topics.namesPerTurn = 500
+        settings.cleanup.feedsPerRound = 100
         return settings
     }
 
@@ -66,6 +67,64 @@ struct ClosedConsumerTests {
         bench.deliver()
         bench.runUntilIdle()
         #expect(bench.lines(other) == ["#1 7"])
+    }
+
+    /// Closes a resumed consumer that is behind in 1,000 topics, because none of its reads has been answered.
+    private func closeConsumerWithBacklogs() {
+        let first = open(0)
+        subscribe(first, to: ["t/#"])
+        bench.replicateAll()
+        bench.close(first)
+        for number in 0..<1_000 {
+            bench.create("t/\(number)")
+            bench.publish("t/\(number)", "0")
+        }
+        bench.replicateAll()
+        bench.close(resumeWithoutReading())
+    }
+
+    private func resumeWithoutReading() -> ConnectionID {
+        let client = bench.open(0, Principal(user: "carol", roles: ["user"]))
+        _ = bench.lines(client)
+        let options = ConsumerOptions(name: "c0", resumes: true, expiry: .seconds(600), window: 10)
+        bench.send(.consumer(.open(options)), from: client)
+        bench.run { [bench] in $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        while !bench.interests.isEmpty || bench.hasWorkLeft {
+            if bench.interests.isEmpty { bench.turn() } else { bench.confirm() }
+        }
+        #expect(bench.lines(client) == ["resumed"])
+        return client
+    }
+
+    @Test("end their backlogs over several turns")
+    func backlogs() {
+        closeConsumerWithBacklogs()
+        var rounds = 0
+        bench.run { shard, effects in
+            while shard.freeClosedFeeds(into: &effects) { rounds += 1 }
+        }
+        #expect(rounds == 10)
+    }
+
+    @Test("get all their messages if they resume while their old backlogs end")
+    func resumeWithBacklogs() {
+        closeConsumerWithBacklogs()
+        let client = resumeWithoutReading()
+        var topics: Set<TopicName> = []
+        var numbers: [UInt16] = []
+        bench.onNotice = { _, notice in
+            guard case .consumer(.delivery(let delivery)) = notice, let message = delivery.item.record.message else {
+                return
+            }
+            topics.insert(message.topic)
+            numbers.append(delivery.number)
+        }
+        bench.runUntilIdle()
+        while let number = numbers.popLast() {
+            bench.send(.consumer(.acknowledge(number)), from: client)
+            bench.runUntilIdle()
+        }
+        #expect(topics.count == 1_000)
     }
 
     @Test("share one limit for starting unconfirmed subscriptions", arguments: [false, true])

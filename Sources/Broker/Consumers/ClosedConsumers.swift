@@ -19,6 +19,9 @@ final class ClosedConsumers {
     private let consumers: Consumers
     /// The closed consumers that still have filters, oldest first. See ``removeNextFilter(_:)`` for its bound.
     private var queue = Deque<Entry>()
+    /// The readers of closed consumers that still have backlogs, oldest first. See ``endBacklogs(upTo:)`` for its
+    /// bound.
+    private var readers = Deque<ConsumerReader>()
     private var rounds: RemovalRounds
     /// How many more topic names may be checked in this round to start the pending subscriptions of closing consumers.
     private(set) var nameBudget: Int
@@ -30,8 +33,8 @@ final class ClosedConsumers {
         nameBudget = context.settings.topics.namesPerTurn
     }
 
-    /// Whether no closed consumer has filters.
-    var isEmpty: Bool { queue.isEmpty }
+    /// Whether no closed consumer has filters or backlogs.
+    var isEmpty: Bool { queue.isEmpty && readers.isEmpty }
 
     /// Subtracts from ``nameBudget`` until the next round.
     func charge(names count: Int, _ turn: inout Turn) {
@@ -64,11 +67,34 @@ final class ClosedConsumers {
         if !entry.filters.isEmpty { queue.prepend(entry) }
     }
 
-    /// Renews the limits, and removes more filters.
+    /// Ends the backlogs of a closing consumer. A wildcard can give it one in each of a million topics, so later rounds
+    /// end them if they are many.
+    func stopReading(_ consumer: Consumer, _ turn: inout Turn) {
+        guard consumer.reader.backlogCount > context.settings.cleanup.immediateItems else {
+            consumer.reader.endBacklogs(upTo: .max, &context.topics)
+            return
+        }
+        readers.append(consumer.reader.stop())
+        rounds.scheduleNext(&turn)
+    }
+
+    /// Ends up to `limit` backlogs of closed consumers. Call this before a resuming consumer adds as many. Clients then
+    /// cannot add backlogs faster than the loop ends them.
+    func endBacklogs(upTo limit: Int) {
+        var left = limit
+        while left > 0, var reader = readers.popFirst() {
+            left -= reader.endBacklogs(upTo: left, &context.topics)
+            if reader.backlogCount > 0 { readers.prepend(reader) }
+        }
+    }
+
+    /// Renews the limits, and removes more filters and backlogs.
     func roundIsDue(_ turn: inout Turn) {
         rounds.start()
         nameBudget = context.settings.topics.namesPerTurn
         removeFilters(&turn)
+        endBacklogs(upTo: context.settings.cleanup.feedsPerRound)
+        if !readers.isEmpty { rounds.scheduleNext(&turn) }
     }
 
     private func removeFilters(_ turn: inout Turn) {

@@ -173,7 +173,7 @@ final class ConsumerLifecycle {
             refuse(consumer.openRequest.map { [$0] } ?? pending, of: consumer, because: refusal, &turn)
         }
         closedConsumers.removeSubscriptions(of: consumer, &turn)
-        consumer.reader.stop(&context.topics)
+        closedConsumers.stopReading(consumer, &turn)
         consumer.steps = []
         for deadline in ConsumerDeadline.allCases { turn.cancel(.consumer(consumer.id, deadline)) }
         consumers.remove(consumer, reopenDispatcherAfter: context.settings.groups.retryDelay, &turn)
@@ -572,6 +572,7 @@ final class ConsumerLifecycle {
         guard scan != .start || consumer.subscriptions.isStarting(id) else { return 0 }
         let portion = context.topics.portion(matching: filter, after: last, limit: limit)
         consumer.count(steps: portion.count, &turn)
+        if scan == .resume { closedConsumers.endBacklogs(upTo: portion.count) }
         for name in portion.names {
             guard let topic = context.topics.index(of: name) else { continue }
             switch scan {

@@ -244,8 +244,27 @@ package struct ConsumerReader {
         cursors.shrinkIfSparse()
     }
 
-    mutating func stop(_ topics: inout Topics) {
-        for topic in Array(backlogs.keys) { endBacklog(of: topic, &topics) }
+    /// The number of topics in which the consumer is behind.
+    var backlogCount: Int { backlogs.count }
+
+    /// Stops reading. Returns a reader that has only the backlogs, which the caller must end
+    /// (``endBacklogs(upTo:_:)``).
+    mutating func stop() -> ConsumerReader {
+        var rest = ConsumerReader(keepsCursors: false)
+        swap(&rest.backlogs, &backlogs)
+        (rest.turns, rest.parked) = (turns.take(), parked.take())
+        if case .backlog? = running?.purpose { running = nil }
+        return rest
+    }
+
+    /// Ends up to `limit` backlogs, and returns their number.
+    @discardableResult
+    mutating func endBacklogs(upTo limit: Int, _ topics: inout Topics) -> Int {
+        let count = min(limit, backlogs.count)
+        for _ in 0..<count {
+            if let name = turns?.first ?? parked?.first ?? backlogs.keys.first { endBacklog(of: name, &topics) }
+        }
+        return count
     }
 
     /// Discards a topic's backlog. From now on, the consumer takes the topic's new messages as they arrive.
