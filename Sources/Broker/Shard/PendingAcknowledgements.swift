@@ -6,6 +6,8 @@ import Model
 package struct PendingAcknowledgements {
     /// With fewer replies than this, it is not worth searching for the replies of closed connections.
     private static let minimumSweepCount = 1_024
+    /// How many replies of one level expire before the event loop serves its sockets again.
+    private static let expiriesPerRound = 4_096
 
     private let limit: Duration
     private var stored: Level
@@ -84,7 +86,7 @@ package struct PendingAcknowledgements {
     /// - Returns: the replies that can now be sent.
     package mutating func replicated(through sequence: UInt64) -> [Entry] { replicated.advance(to: sequence) }
 
-    /// Removes and returns the replies whose timeout has expired.
+    /// Removes and returns the replies whose timeout has expired. If there are many, the rest stay due.
     package mutating func removeExpired(_ turn: inout Turn) -> (stored: [Entry], replicated: [Entry]) {
         isDeadlineScheduled = false
         let now = turn.now.monotonic
@@ -155,11 +157,18 @@ package struct PendingAcknowledgements {
             return reached
         }
 
-        /// Removes and returns the replies that have waited for `limit`.
+        /// Removes and returns the next replies that have waited for `limit`.
         mutating func expire(after limit: Duration, at now: MonotonicTime) -> [Entry] {
             var expired: [Entry] = []
-            while let start = entries.first?.startTime, start + limit <= now { expired.append(entries.removeFirst()) }
-            while let entry = outOfOrder.removeFirstExpired(after: limit, at: now) { expired.append(entry) }
+            while expired.count < PendingAcknowledgements.expiriesPerRound {
+                if let start = entries.first?.startTime, start + limit <= now {
+                    expired.append(entries.removeFirst())
+                } else if let entry = outOfOrder.removeFirstExpired(after: limit, at: now) {
+                    expired.append(entry)
+                } else {
+                    break
+                }
+            }
             if isEmpty { self = Level(through: through) }  // Releases the memory.
             return expired
         }

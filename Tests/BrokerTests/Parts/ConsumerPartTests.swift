@@ -162,4 +162,20 @@ struct ReviewQueueTests {
         let delayed = queue.removeDue(&later)
         #expect(delayed == [keys[0]])
     }
+
+    @Test("reviews all stored consumers in portions, and keeps no changed consumer waiting behind them")
+    func allConsumers() {
+        var (queue, turn) = (ReviewQueue(), Turn())
+        let stored = (0..<1_000).map { ConsumerKey.exclusive(user: [], name: Array("\($0)".utf8)) }
+        let changed = ConsumerKey.exclusive(user: [1], name: [])
+        queue.appendAll(stored, &turn)
+        queue.append(changed, &turn)
+        var portions: [[ConsumerKey]] = []
+        while turn.nextDeadline < .distantFuture, portions.count < 100 {
+            turn = Turn()
+            portions.append(queue.removeDue(&turn))
+        }
+        #expect(portions.count == 8 && portions.first?.first == changed)
+        #expect(Set(portions.joined()) == Set(stored + [changed]))
+    }
 }

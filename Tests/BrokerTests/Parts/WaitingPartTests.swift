@@ -80,6 +80,18 @@ struct PendingAcknowledgementsTests {
         #expect(!pending.awaitsReplicas)
     }
 
+    @Test("end in rounds if thousands reach their limit together")
+    func manyExpire() {
+        var pending = pending()
+        var first = Turn()
+        for sequence in UInt64(6)..<5_006 { _ = append(sequence, .replicated, to: &pending, &first) }
+        var (due, next) = (Turn(after: .seconds(5)), Turn(after: .seconds(5)))
+        #expect(pending.removeExpired(&due).replicated.count == 4_096)
+        #expect(due.nextDeadline == .after(.seconds(5)))
+        #expect(pending.removeExpired(&next).replicated.count == 904)
+        #expect(next.nextDeadline == .distantFuture)
+    }
+
     @Test("end after their limit")
     func limit() {
         var pending = pending()

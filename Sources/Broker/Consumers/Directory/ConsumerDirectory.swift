@@ -131,7 +131,7 @@ package struct ConsumerDirectory {
 
     private mutating func resumeAfterLoading(_ turn: inout Turn) {
         for key in Set(claims.keys).union(inquiries.keys) { proceed(key, &turn) }
-        for key in table.keys { reviews.append(key, &turn) }
+        reviews.appendAll(Array(table.keys), &turn)
     }
 
     /// Applies a row update from the table `$consumers`.
@@ -509,7 +509,7 @@ package struct ConsumerDirectory {
         defer { self.peers = peers }
         guard peers.runs != self.peers.runs else { return }
         reviews.postponeTakeovers(until: turn.now.monotonic + settings.groups.takeoverDelay)
-        for key in table.keys { reviews.append(key, &turn) }
+        reviews.appendAll(Array(table.keys), &turn)
     }
 
     package mutating func setUsers(_ users: [String], of group: ConsumerKey, _ turn: inout Turn) {

@@ -12,6 +12,8 @@ package struct ReviewQueue {
     private static let backoffLimit: Duration = .seconds(60)
 
     private var due = ArrivalList<ConsumerKey>()
+    /// The consumers from ``appendAll(_:_:)`` that have not been moved to `due` yet.
+    private var remaining: [ConsumerKey] = []
     private var later = DeadlineQueue<ConsumerKey>()
     /// The latest delay of each group whose cleanup has failed since the group last changed.
     private var backoffs: [ConsumerKey: Duration] = [:]
@@ -25,6 +27,13 @@ package struct ReviewQueue {
         backoffs[key] = nil
         due.append(key)
         wakeSoon(&turn)
+    }
+
+    /// Queues all stored consumers, of which there can be hundreds of thousands. Each later call of ``removeDue(_:)``
+    /// appends a few of them. This replaces what is left from an earlier call.
+    package mutating func appendAll(_ keys: [ConsumerKey], _ turn: inout Turn) {
+        remaining = keys
+        if !keys.isEmpty { wakeSoon(&turn) }
     }
 
     mutating func wakeSoon(_ turn: inout Turn) { wake(at: turn.now.monotonic + Self.pause, &turn) }
@@ -48,10 +57,12 @@ package struct ReviewQueue {
     /// Removes and returns the consumers to review now.
     package mutating func removeDue(_ turn: inout Turn) -> [ConsumerKey] {
         for key in later.removeDue(at: turn.now.monotonic) { due.append(key) }
+        for _ in 0..<min(remaining.count, Self.reviewsPerTurn) { append(remaining.removeLast(), &turn) }
+        if remaining.isEmpty { remaining = [] }  // Releases the memory.
         let keys = Array(due.prefix(Self.reviewsPerTurn))
         for key in keys { due.remove(key) }
         wakeAt = .distantFuture
-        wake(at: due.isEmpty ? later.next : turn.now.monotonic + Self.pause, &turn)
+        wake(at: due.isEmpty && remaining.isEmpty ? later.next : turn.now.monotonic + Self.pause, &turn)
         return keys
     }
 
