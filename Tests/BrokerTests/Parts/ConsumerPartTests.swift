@@ -178,4 +178,18 @@ struct ReviewQueueTests {
         #expect(portions.count == 8 && portions.first?.first == changed)
         #expect(Set(portions.joined()) == Set(stored + [changed]))
     }
+
+    @Test("reaches every stored consumer although the peers keep changing, and then reviews all of them again")
+    func repeatedPasses() {
+        var (queue, turn) = (ReviewQueue(), Turn())
+        let stored = (0..<1_000).map { ConsumerKey.exclusive(user: [], name: Array("\($0)".utf8)) }
+        var (first, second): ([ConsumerKey], [ConsumerKey]) = ([], [])
+        for _ in 0..<8 {
+            queue.appendAll(stored, &turn)
+            first += queue.removeDue(&turn)
+        }
+        for _ in 0..<20 { second += queue.removeDue(&turn) }
+        #expect(Set(first) == Set(stored))
+        #expect(Set(second) == Set(stored) && second.count == stored.count)
+    }
 }

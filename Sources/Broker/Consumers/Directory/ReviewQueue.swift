@@ -14,6 +14,8 @@ package struct ReviewQueue {
     private var due = ArrivalList<ConsumerKey>()
     /// The consumers from ``appendAll(_:_:)`` that have not been moved to `due` yet.
     private var remaining: [ConsumerKey] = []
+    /// The consumers of the next pass, which starts when `remaining` is empty.
+    private var nextPass: [ConsumerKey] = []
     private var later = DeadlineQueue<ConsumerKey>()
     /// The latest delay of each group whose cleanup has failed since the group last changed.
     private var backoffs: [ConsumerKey: Duration] = [:]
@@ -30,9 +32,12 @@ package struct ReviewQueue {
     }
 
     /// Queues all stored consumers, of which there can be hundreds of thousands. Each later call of ``removeDue(_:)``
-    /// appends a few of them. This replaces what is left from an earlier call.
+    /// appends a few of them.
+    ///
+    /// A pass that has begun finishes first. If it started again, a peer that keeps restarting could keep the last
+    /// consumers from ever being reviewed.
     package mutating func appendAll(_ keys: [ConsumerKey], _ turn: inout Turn) {
-        remaining = keys
+        nextPass = keys
         if !keys.isEmpty { wakeSoon(&turn) }
     }
 
@@ -57,8 +62,9 @@ package struct ReviewQueue {
     /// Removes and returns the consumers to review now.
     package mutating func removeDue(_ turn: inout Turn) -> [ConsumerKey] {
         for key in later.removeDue(at: turn.now.monotonic) { due.append(key) }
+        if remaining.isEmpty { remaining = exchange(&nextPass, with: []) }
         for _ in 0..<min(remaining.count, Self.reviewsPerTurn) { append(remaining.removeLast(), &turn) }
-        if remaining.isEmpty { remaining = [] }  // Releases the memory.
+        if remaining.isEmpty { remaining = exchange(&nextPass, with: []) }  // Also releases the memory.
         let keys = Array(due.prefix(Self.reviewsPerTurn))
         for key in keys { due.remove(key) }
         wakeAt = .distantFuture
