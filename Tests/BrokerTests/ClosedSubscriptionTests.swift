@@ -62,6 +62,47 @@ struct ClosedSubscriptionTests {
         #expect(!bench.shard.keepsIndex(of: small))
     }
 
+    @Test("do not hold up the wildcards and filters of a small branch")
+    func smallBranch() {
+        createRooms()
+        let (large, client) = (follower(0), open(1))
+        let empty: Int? = bench.shard.memory(of: client, branches: [])?.bytes
+        let branch = bench.branch(2, of: client)
+        bench.send(.follow("other/#", conditions: [.event("e")]), from: branch)
+        bench.runUntilIdle()
+        #expect(bench.shard.memory(of: client, branches: [])?.bytes != empty)
+        bench.close(large)
+        bench.close(branch)
+        #expect(bench.shard.wildcardCount == 1 && bench.shard.memory(of: client, branches: [])?.bytes == empty)
+        bench.turn()
+        #expect(bench.shard.wildcardCount == 0 && bench.shard.subscriptionCount > 0)
+    }
+
+    @Test("make the error for too many counted topics temporary")
+    func countedTopics() {
+        var settings = ShardSettings()
+        // Ordinary topics may use half of this limit.
+        settings.presence.countedTopics = 2 * Self.topicCount
+        settings.cleanup.subscriptionsPerRound = 1
+        let bench = Bench(settings: settings)
+        func follow(_ name: String, from client: ConnectionID) -> String? {
+            guard case .subscribe(var command) = Command.follow(name) else { return nil }
+            command.channel.occupancy = .counted
+            bench.send(.subscribe(command), from: client)
+            return bench.lines(client).last
+        }
+        for name in names("rooms") + ["extra"] { bench.create(name) }
+        let (first, second, next) = (bench.open(0), bench.open(1), bench.open(2))
+        for name in names("rooms") { _ = (follow(name, from: first), follow(name, from: second)) }
+        #expect(follow("extra", from: next) == Words.of(Reply.refused(.presenceLimit(Self.topicCount))))
+        bench.close(first)
+        bench.close(second)
+        #expect(follow("extra", from: next) == Words.of(Reply.refused(.loopIsBehind)))
+        bench.runUntilIdle()
+        bench.wait(.seconds(10))
+        #expect(follow("extra", from: next)?.hasPrefix("subscribed") == true)
+    }
+
     @Test("give up a subscription and a feed for each new subscription")
     func bounded() {
         createRooms()

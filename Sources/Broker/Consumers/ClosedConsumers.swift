@@ -5,7 +5,7 @@ import Model
 ///
 /// A consumer can have thousands of filters, and thousands of consumers can close at once. So all of them share the
 /// limits of one *round*, and the remaining filters are removed in later rounds. Until then, those filters deliver
-/// nothing, because ``Consumers`` no longer knows their consumer.
+/// nothing, because ``Consumers`` no longer knows their consumer. Backlogs end in rounds too.
 final class ClosedConsumers {
     private struct Entry {
         let id: ConsumerID

@@ -257,7 +257,7 @@ package struct ConsumerReader {
         return rest
     }
 
-    /// Ends up to `limit` backlogs, and returns their number.
+    /// Ends up to `limit` backlogs, and returns their number. They end in queue order, which is the same in every run.
     @discardableResult
     mutating func endBacklogs(upTo limit: Int, _ topics: inout Topics) -> Int {
         let count = min(limit, backlogs.count)

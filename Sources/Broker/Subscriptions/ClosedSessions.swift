@@ -11,7 +11,8 @@ final class ClosedSessions {
     private let feeds: Feeds
     /// The closed sessions that still have feeds, oldest first.
     private var queue = Deque<SessionIndex>()
-    /// The closed sessions that have lost their last feed. The next round removes them.
+    /// The closed sessions that have lost their last feed. Only a round removes them, so that a request never frees an
+    /// index while the front is still closing its session.
     private var emptied: [SessionIndex] = []
 
     init(context: ShardContext, feeds: Feeds) {

@@ -109,12 +109,12 @@ final class ClosedSubscriptions {
         let subscriptions = exchange(&context.sessions[sessionIndex].subscriptions, with: SmallDictionary())
         let wildcards = exchange(&context.sessions[sessionIndex].wildcards, with: SessionWildcards())
         let participant: Participant = context.sessions[sessionIndex].participant
-        if !wildcards.isEmpty { entryCounts[participant.user, default: 0] += 1 }
+        let hadWildcards: Bool = !wildcards.isEmpty
+        if hadWildcards { entryCounts[participant.user, default: 0] += 1 }
         let isSmall: Bool = subscriptions.count <= context.settings.cleanup.immediateItems
         let root: ConnectionID? = context.sessions[sessionIndex].root
-        // A client may reuse the room of a branch's selectors right away.
+        // Release a small branch's selectors now, so that its client can subscribe again without exceeding their limit.
         if isSmall, root != nil { for removed in subscriptions.values { release(removed.selector, in: root) } }
-        let hadWildcards: Bool = !wildcards.isEmpty
         let entry = Entry(
             participant: participant, address: context.sessions[sessionIndex].address, root: isSmall ? nil : root,
             hadWildcards: hadWildcards, subscriptions: consume subscriptions, wildcards: consume wildcards)
