@@ -18,6 +18,8 @@ def loops_are_asleep(node):
 
 
 def test_a_client_waits_for_a_free_descriptor_without_keeping_the_node_busy():
+    """On a busy machine, this test can fail with a connection reset, because libdispatch has aborted the node. That is
+    a known fault: see "Open files" in NodeLimits.md."""
     with Cluster(1) as cluster:
         node = cluster[0]
         address = urlsplit(node.url)
