@@ -15,6 +15,9 @@ let staticRuntime = [
     "-l_FoundationICU", "-l_FoundationCShims", "-l_FoundationCollections", "-ldispatch", "-lBlocksRuntime",
 ]
 
+/// Sends the program's calls of `open` through `CDispatchFix`. This needs a statically linked libdispatch.
+let dispatchFix = ["-Xlinker", "--wrap=open"]
+
 /// Without optimization, Swift 6.3 can free the frame of a `_read` accessor, and then release a field of the yielded
 /// value. This disables the compiler pass that causes it. Every target with such accessors needs it.
 let safeReadAccessors: [SwiftSetting] = [
@@ -58,6 +61,7 @@ let package = Package(
         .systemLibrary(name: "CEpoll"),
         .systemLibrary(name: "CSandbox"),
         .target(name: "CMallocOptions"),
+        .target(name: "CDispatchFix"),
 
         // The core modules contain the logic and perform no I/O.
         .target(name: "Model", dependencies: ["COpenSSL"], swiftSettings: inlinableEverywhere),
@@ -98,14 +102,14 @@ let package = Package(
         .executableTarget(
             name: "roost",
             dependencies: nio + [
-                "CEpoll", "CSQLite", "JSON", "Model", "RoostClient", "Runtime", "WebSocket",
+                "CDispatchFix", "CEpoll", "CSQLite", "JSON", "Model", "RoostClient", "Runtime", "WebSocket",
                 .product(name: "Histogram", package: "hdrhistogram-swift"),
                 .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ],
             // Link the Swift runtime statically, so that there is only one file to deploy. The flags apply only to this
             // target, because the test runner comes from the same build and needs the shared libraries.
-            linkerSettings: [.unsafeFlags(staticRuntime, .when(platforms: [.linux]))]
+            linkerSettings: [.unsafeFlags(staticRuntime + dispatchFix, .when(platforms: [.linux]))]
         ),
 
         // Tests, fastest first; the simulator runs whole clusters in one process under a virtual clock.

@@ -2,7 +2,9 @@
 
 import resource
 import socket
-from contextlib import suppress
+import time
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -18,8 +20,6 @@ def loops_are_asleep(node):
 
 
 def test_a_client_waits_for_a_free_descriptor_without_keeping_the_node_busy():
-    """On a busy machine, this test can fail with a connection reset, because libdispatch has aborted the node. That is
-    a known fault: see "Open files" in NodeLimits.md."""
     with Cluster(1) as cluster:
         node = cluster[0]
         address = urlsplit(node.url)
@@ -33,6 +33,28 @@ def test_a_client_waits_for_a_free_descriptor_without_keeping_the_node_busy():
                 eventually("the event loops sleep", lambda: loops_are_asleep(node))
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
             assert client.recv(8) == b"HTTP/1.1"
+
+
+def test_a_node_without_free_descriptors_keeps_serving_its_connections():
+    """Once per second, libdispatch opens files in /proc if tasks are waiting. HTTP requests run as such tasks."""
+    with Cluster(1) as (node,), ExitStack() as stack:
+        address = urlsplit(node.url)
+        clients = [stack.enter_context(closing(HTTPConnection(address.netloc, timeout=LIMIT))) for _ in range(100)]
+
+        def ask_all():
+            for client in clients:
+                client.request("GET", "/metrics")
+            for client in clients:
+                response = client.getresponse()
+                assert response.status == 200 and response.read()
+
+        ask_all()
+        limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        end = time.monotonic() + 6
+        while time.monotonic() < end:
+            ask_all()
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
 
 
 def test_a_new_node_has_room_for_the_descriptors_of_its_clients():
