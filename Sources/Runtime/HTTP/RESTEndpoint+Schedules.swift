@@ -177,7 +177,7 @@ extension RESTEndpoint {
         // Authenticate first, because the lookup locks the ledger.
         _ = try principal(request).get()
         let id = percentDecoded(request.uri.path.dropFirst("/api/v1/schedules/".count).utf8) ?? ""
-        let candidates = services.schedules().filter { $0.id == id }
+        let candidates: [Schedule] = services.schedule(id).map { [$0] } ?? []
         guard let found = try await visibleSchedules(among: candidates, request, context).first else {
             throw Refusal.scheduleUnknown(id)
         }

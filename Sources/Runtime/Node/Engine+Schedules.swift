@@ -8,6 +8,8 @@ extension Engine {
 
     package func schedules() -> [Schedule] { ledger.read { $0.registry.liveSchedules } }
 
+    package func schedule(_ id: String) -> Schedule? { ledger.read { $0.registry.schedules[id]?.schedule } }
+
     package func addSchedule(_ schedule: Schedule) async -> Result<Schedule, Refusal> {
         if let refusal = await refusalOfOldVersions(WireVersions.schedules, "schedules can be created") {
             return .failure(refusal)

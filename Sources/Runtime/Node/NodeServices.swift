@@ -101,6 +101,9 @@ package protocol NodeServices: Sendable {
     /// All schedules of the cluster, in order of creation.
     func schedules() -> [Schedule]
 
+    /// The schedule with this id; nil if there is none.
+    func schedule(_ id: String) -> Schedule?
+
     /// Creates a schedule with a new id. Returns when it is stored.
     func addSchedule(_ schedule: Schedule) async -> Result<Schedule, Refusal>
 

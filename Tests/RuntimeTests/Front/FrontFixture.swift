@@ -182,6 +182,8 @@ final class LoneNode: NodeServices {
 
     func schedules() -> [Schedule] { [] }
 
+    func schedule(_ id: String) -> Schedule? { nil }
+
     func addSchedule(_ schedule: Schedule) async -> Result<Schedule, Refusal> { .failure(.scheduleLimit(.ofCluster)) }
 
     func removeSchedule(_ id: String) async -> Result<Void, Refusal> { .failure(.scheduleUnknown(id)) }
