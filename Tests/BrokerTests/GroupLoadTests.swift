@@ -351,6 +351,27 @@ extension GroupTests {
         #expect(bench.reads.isEmpty && sent(bench).count == 1)
     }
 
+    @Test("on memory topics keep the groups of many users loaded while another user exceeds the limit")
+    func largestUserUnloads() {
+        let bench = bench { $0.groups.memoryBytes = 6_000 }
+        for name in ["work", "flood"] { bench.create(name, durability: .memory) }
+        bench.tellPresence((0..<5).map { far("worker\($0)", group: "g\($0)", user: "user\($0)") })
+        bench.tellPresence([far("flooder", of: "flood", user: "bob")])
+        bench.publish("work", "1")
+        bench.deliver()
+        let deliveries = sent(bench)
+        #expect(deliveries.count == 5)
+        for number in 1...60 { bench.publish("flood", "\(number)") }
+        bench.deliver()
+        let flood = sent(bench)
+        for work in deliveries { bench.run { $0.lost(.work(work), at: bench.now, into: &$1) } }
+        bench.wait(.seconds(1))
+        #expect(bench.reads.isEmpty && sent(bench).count == 5)
+        for work in flood { bench.run { $0.lost(.work(work), at: bench.now, into: &$1) } }
+        bench.wait(.seconds(1))
+        #expect(!bench.reads.isEmpty)
+    }
+
     @Test("count the unloaded messages that the topic no longer has")
     func skippedMessages() throws {
         let bench = bench { $0.groups.memoryBytes = 0 }

@@ -22,6 +22,8 @@ struct GroupCharges {
     /// an account that uses nothing has no entry in `balances`.
     private var charges: [GroupKey: (account: Account, amount: Int)] = [:]
     private var balances: [Account: Balance] = [:]
+    /// The accounts by the ``level(of:)`` of their sums. Used only with the order `largestFirst`.
+    private var levels: [Int: ArrivalList<Account>] = [:]
     private(set) var total = 0
 
     init(order: Order = .oldestFirst) { self.order = order }
@@ -44,24 +46,39 @@ struct GroupCharges {
             balances[account, default: Balance()].groups[rank, default: ArrivalList()].append(key)
         }
         charges[key] = (account, amount)
-        balances[account]?.sum += change
-        total += change
+        add(change, to: account)
     }
 
     mutating func remove(_ key: GroupKey) {
         guard !charges.isEmpty, let (account, amount) = charges.removeValue(forKey: key) else { return }
-        total -= amount
-        balances[account]?.sum -= amount
+        add(-amount, to: account)
         let rank = rank(of: amount)
         balances[account]?.groups[rank]?.remove(key)
         if balances[account]?.groups[rank]?.isEmpty == true { balances[account]?.groups.removeValue(forKey: rank) }
         if sum(of: account) == 0 { balances[account] = nil }
     }
 
+    private mutating func add(_ change: Int, to account: Account) {
+        total += change
+        balances[account]?.sum += change
+        guard order == .largestFirst else { return }
+        let after = sum(of: account)
+        let (old, new) = (Self.level(of: after - change), Self.level(of: after))
+        guard old != new else { return }
+        levels[old].remove(account)
+        if after > 0 { levels[new].append(account) }
+    }
+
+    /// Rounds a sum down to its five highest bits. So the sums of one level differ by less than 1/16.
+    private static func level(of sum: Int) -> Int {
+        let shift = max(0, GroupBudget.sizeClass(of: sum) - 5)
+        return (sum >> shift) << shift
+    }
+
     func sum(of account: Account) -> Int { balances[account]?.sum ?? 0 }
 
-    /// Returns the account with the highest usage of the resource. The search visits every account.
-    func largestAccount() -> Account? { balances.max { $0.value.sum < $1.value.sum }?.key }
+    /// Returns the account with the highest usage of the resource, to within 1/16. Needs the order `largestFirst`.
+    func largestAccount() -> Account? { levels.keys.max().flatMap { levels[$0]?.first } }
 
     /// Returns the account's group that must give up the resource first (see ``Order``), and removes that group from
     /// the account.
