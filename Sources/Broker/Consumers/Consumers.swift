@@ -154,11 +154,7 @@ package final class Consumers {
     ///   to send. Nil if the dispatcher does not run on this event loop.
     func requeueDeliveries(of key: ConsumerKey, after event: PresenceEvent) -> Consumer? {
         guard let dispatcher = dispatcher(of: key) else { return nil }
-        if event.what == .left {
-            for delivery in dispatcher.window.inFlight(where: { $0.member == event.key.connection }) {
-                dispatcher.window.requeue(delivery.id.number)
-            }
-        }
+        if event.what == .left { dispatcher.window.requeueDeliveries(of: event.key.connection) }
         // A new or changed member may be able to take messages that no member could take before.
         dispatcher.resumePostponed()
         return dispatcher

@@ -29,6 +29,8 @@ package struct DeliveryWindow {
     @Indirect private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
     private var aside = SetAsideDeliveries()
+    /// Nil until a delivery is sent with a deadline, or to a member of a group.
+    @Indirect private var inFlight: InFlightIndex?
     /// How many of the deliveries come from groups.
     private(set) var assignedCount = 0
     /// The deliveries up to this serial number have been saved and replicated.
@@ -111,12 +113,16 @@ package struct DeliveryWindow {
         // need it again, because the group's dispatcher does any resending.
         if deliveries[existing: number].assignment != nil { deliveries[existing: number].item = nil }
         nextTimeout = min(nextTimeout, deadline)
+        guard deadline < .distantFuture || member != nil else { return }
+        if inFlight == nil { inFlight = InFlightIndex() }
+        inFlight?.insert(number, until: deadline, member: member)
     }
 
     @discardableResult
     package mutating func remove(_ number: UInt16) -> PendingDelivery? {
         guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
         deliveries.shrinkIfSparse()
+        inFlight?.remove(number, member: delivery.member)
         if delivery.deadline == nil, !aside.remove(delivery), let index = queue.firstIndex(of: number) {
             queue.remove(at: index)
         }
@@ -144,6 +150,7 @@ package struct DeliveryWindow {
     /// - Parameter wasDeclined: true if the last attempt never reached a client.
     package mutating func requeue(_ number: UInt16, wasDeclined: Bool = false) {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
+        inFlight?.remove(number, member: delivery.member)
         deliveries[existing: number].deadline = nil
         deliveries[existing: number].member = nil
         if let user = deliveries[existing: number].user.take() { shares?.remove(bytes: delivery.size, from: user) }
@@ -155,18 +162,24 @@ package struct DeliveryWindow {
         queue.insert(id.number, at: queue.firstIndex { deliveries[existing: $0].id.serial > id.serial } ?? queue.count)
     }
 
-    /// The deliveries in flight that meet a condition. The newest comes first, which makes requeuing them cheap.
-    func inFlight(where isIncluded: (PendingDelivery) -> Bool) -> [PendingDelivery] {
-        deliveries.values.filter { $0.deadline != nil && isIncluded($0) }.sorted { $0.id.serial > $1.id.serial }
+    /// Returns the deliveries whose deadline has passed, newest first. The caller must requeue or remove them.
+    package mutating func overdueDeliveries(at now: MonotonicTime) -> [PendingDelivery] {
+        let numbers: [UInt16] = inFlight?.removeDue(at: now) ?? []
+        nextTimeout = inFlight?.nextDeadline ?? .distantFuture
+        return newestFirst(numbers)
     }
 
-    /// Returns the deliveries whose deadline has passed. The caller must requeue or remove them.
-    package mutating func overdueDeliveries(at now: MonotonicTime) -> [PendingDelivery] {
-        nextTimeout = deliveries.values.lazy.compactMap(\.deadline).filter { $0 > now }.min() ?? .distantFuture
-        return inFlight { $0.deadline! <= now }
+    /// Returns the deliveries, newest first, because requeuing is cheapest in that order.
+    private func newestFirst(_ numbers: [UInt16]) -> [PendingDelivery] {
+        numbers.map { deliveries[existing: $0] }.sorted { $0.id.serial > $1.id.serial }
     }
 
     // MARK: Groups
+
+    /// Puts the deliveries that a member has in flight back into the queue.
+    package mutating func requeueDeliveries(of member: String) {
+        for delivery in newestFirst(Array(inFlight?.numbers(of: member) ?? [])) { requeue(delivery.id.number) }
+    }
 
     /// Whether a user's share of the window has room for another delivery.
     func hasRoom(for user: String) -> Bool { shares?.hasRoom(for: user) ?? true }
@@ -221,7 +234,7 @@ package struct DeliveryWindow {
     /// from a group, because the group's dispatcher saves those. For a dispatcher, the result contains all deliveries.
     package var stored: [PendingDelivery] {
         guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
-        let sent = inFlight { $0.assignment == nil }
+        let sent: [PendingDelivery] = deliveries.values.filter { $0.deadline != nil && $0.assignment == nil }
         let queued = queue.lazy.map { deliveries[existing: $0] }.filter { $0.assignment == nil }
         return (sent + Array(queued.prefix(Self.storedLimit - sent.count))).sorted { $0.id.serial < $1.id.serial }
     }

@@ -42,6 +42,45 @@ struct DeliveryWindowTests {
         #expect(again == [1])
     }
 
+    /// A group's window in which `count` deliveries are in flight. Only the first is with the member `a`. Offset n
+    /// times out after n seconds.
+    private func groupWindow(count: UInt64) -> DeliveryWindow {
+        var window = DeliveryWindow(size: .max, of: .group(filter("a"), name: []))
+        for offset: UInt64 in 1...count {
+            window.append(delivery(offset))
+            window.markNextSent(until: .after(.seconds(offset)), to: offset == 1 ? "a" : "b", of: "carol")
+        }
+        return window
+    }
+
+    @Test("forgets the deadline and the member of a delivery that is requeued or removed")
+    func forgetting() {
+        var window = groupWindow(count: 4)
+        window.remove(2)
+        window.requeue(3)
+        window.requeueDeliveries(of: "a")
+        #expect(window.next?.offset == 1)
+        window.markNextSent(until: .after(.seconds(9)), to: "b", of: "carol")
+        window.requeueDeliveries(of: "a")
+        #expect(window.next?.offset == 3)
+        let overdue: [PendingDelivery] = window.overdueDeliveries(at: .after(.seconds(5)))
+        #expect(overdue.map(\.offset) == [4] && window.nextTimeout == .after(.seconds(9)))
+    }
+
+    @Test("does not visit all deliveries for a timeout, or for a member that leaves")
+    func noScan() {
+        func cost(count: UInt64) -> Int? {
+            var window = groupWindow(count: count)
+            return InstructionCount.of {
+                precondition(window.overdueDeliveries(at: .after(.seconds(1))).count == 1)
+                window.requeueDeliveries(of: "a")
+            }
+        }
+        _ = cost(count: 100)
+        guard let few = cost(count: 100), let many = cost(count: 5_000) else { return }
+        #expect(many < 2 * few)
+    }
+
     @Test("skips 0 and the numbers in use when its numbers wrap around")
     mutating func numbers() {
         var earlier = window
