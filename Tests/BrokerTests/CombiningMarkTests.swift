@@ -31,17 +31,10 @@ struct CombiningMarkTests {
         }
     }
 
-    private static let isOptimized: Bool = {
-        #if DEBUG
-            false
-        #else
-            true
-        #endif
-    }()
-
     @Test(
         "is not normalized again for each subscriber",
-        .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: Place.allCases)
+        .enabled(if: InstructionCount.isOptimized, "instructions are counted in release builds"),
+        arguments: Place.allCases)
     func costPerSubscriber(place: Place) {
         func costOfFourMore(_ name: String) -> Int? {
             guard let few = deliveryCost(of: name, in: place, subscribers: 1),
@@ -120,7 +113,8 @@ struct CombiningMarkTests {
 
     @Test(
         "is not normalized to decide who may read the report of a scheduled query",
-        .enabled(if: isOptimized, "instructions are counted in release builds"), arguments: ["alice", "bob"])
+        .enabled(if: InstructionCount.isOptimized, "instructions are counted in release builds"),
+        arguments: ["alice", "bob"])
     func reportOfQuery(reader: String) {
         let bench = Bench()
         bench.create(ScheduleReport.topic)

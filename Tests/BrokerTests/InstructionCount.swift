@@ -8,6 +8,15 @@ import Glibc
 /// The count does not depend on the load of the machine. It still varies by a few hundred instructions, because each
 /// process seeds its hash tables differently.
 enum InstructionCount {
+    /// Whether this is a release build. Without optimization, the same work takes many more instructions.
+    static let isOptimized: Bool = {
+        #if DEBUG
+            false
+        #else
+            true
+        #endif
+    }()
+
     /// Runs `work` twice, and counts the instructions of the second run. See ``of(_:)`` for the reason.
     static func ofSecondRun(_ work: () -> Void) -> Int? {
         work()

@@ -52,17 +52,9 @@ struct WorkPerInputTests {
     }
 
     /// Unoptimized code would take minutes in single steps.
-    private static let isOptimized: Bool = {
-        #if DEBUG
-            false
-        #else
-            true
-        #endif
-    }()
-
     @Test(
         "is the same at the default limits as on a loop where hardly anybody is",
-        .enabled(if: isOptimized, "instructions are counted in release builds"))
+        .enabled(if: InstructionCount.isOptimized, "instructions are counted in release builds"))
     func constant() {
         var suspects = Input.allCases
         var growths: [Input: Int] = [:]
