@@ -434,3 +434,23 @@ def test_a_consumer_goes_on_if_it_loses_the_topic_that_it_is_reading(node, conne
     writer.replicate(kept, "next")
     while resumed.event().get("data") != "next":
         pass
+
+
+@pytest.mark.parametrize("is_restart", [False, True])
+def test_a_consumer_of_many_topics_keeps_its_last_acknowledgement(connect_client, consumer, is_restart):
+    """The node needs several steps for the final save. Neither a takeover nor a stop of the node may skip them."""
+    with Cluster(1 if is_restart else 2) as cluster:
+        topics = [f"many/{number}" for number in range(1_500)]
+        writer = connect_client(cluster[0])
+        for name in topics:
+            writer.send({"method": "create-topic", "attributes": {"topicName": name}})
+            writer.send({"method": "publish", "attributes": {"topicName": name, "message": "old"}})
+        writer.replicate(topics[-1], "old")
+        first = consumer(cluster[0])
+        first.consume("many/#")
+        publish_all(writer, topics[7], ["acknowledged", "pending"])
+        assert first.process(1) == ["acknowledged"]
+        if is_restart:
+            assert cluster[0].stop() == 0
+            cluster[0].start()
+        assert consumer(cluster.nodes[-1]).process(1) == ["pending"]

@@ -12,9 +12,9 @@ package final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The consumer directory has allowed this connection to open the consumer. The consumer waits until that
-        /// decision is replicated, and then searches for topics in which it has unread messages.
-        indirect case resuming(OpenedConsumer)
+        /// The consumer directory has allowed this connection to open the consumer. The consumer restores its
+        /// state, and then searches for topics in which it has unread messages.
+        case resuming(Resumption)
         case open
     }
 
@@ -98,18 +98,6 @@ package final class Consumer {
     /// Whether the consumer's position is stored.
     var isDurable: Bool { saves != nil }
 
-    /// Returns the snapshot to store, and the serial number of the last delivery in that snapshot.
-    func snapshot(isFinal: Bool) -> (snapshot: ConsumerSnapshot, serial: UInt64) {
-        var progress = ConsumerProgress(
-            subscriptions: subscriptions.started, state: state,
-            sessions: earlierSessions + (sessionName.map { [$0] } ?? []), lastNumber: window.lastNumber,
-            deliveries: window.stored, cursors: reader.cursors)
-        progress.limitDeliveries()
-        let groups = progress.subscriptions.compactMap { ConsumerKey(groupOf: $0.id) }
-        let snapshot = ConsumerSnapshot(groups: groups, progress: progress.encoded(isFinal: isFinal))
-        return (snapshot, progress.deliveries.last?.id.serial ?? 0)
-    }
-
     /// The consumer's subscriptions that should receive a message. Group subscriptions are not included.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
         if message.excludedSession != nil, hasSession(where: { message.excludes(session: $0) }) { return [] }
@@ -173,6 +161,8 @@ package final class Consumer {
 /// A timer of a consumer.
 enum ConsumerDeadline: Hashable, CaseIterable {
     case save
+    /// It is time to encode the next part of the current save.
+    case encoding
     case steps
     /// Ends a pause, after which the consumer tries again to send or read messages.
     case retry

@@ -92,28 +92,38 @@ final class ConsumerHandler {
         case .poll: consumerSender.resumePolledTopics(of: consumer, &turn)
         case .ackTimeout: consumerSender.redeliverOverdue(consumer, &turn)
         case .save: startSave(of: consumer, &turn)
+        case .encoding:
+            if var encoder = consumer.saves?.value.encoder.take() { continueSave(of: consumer, with: &encoder, &turn) }
         }
     }
 
-    /// Sends a consumer's state to the directory. Thousands of states can wait in the directory's queue, so a large
-    /// save fails if the node has no memory for it. The consumer then tries again later.
+    /// Starts to encode a consumer's state for the directory. Thousands of states can wait in the directory's queue, so
+    /// a large save fails if the node has no memory for it. The consumer then tries again later.
     private func startSave(of consumer: Consumer, _ turn: inout Turn) {
         guard consumer.saves?.value.isInFlight == false else { return }
         // Check the previous size first, so that the retries do not keep encoding a state that is too large.
-        var size: Int = consumer.saves?.value.lastSize ?? 0
-        if hasMemory(toSave: size) {
-            let (snapshot, serial) = consumer.snapshot(isFinal: false)
-            consumer.count(steps: consumer.reader.cursors.count, &turn)
-            let hasGrown = snapshot.progress.count > size
-            size = snapshot.progress.count
-            if !hasGrown || hasMemory(toSave: size) {
-                consumer.saves?.value.started(size: size, through: serial, at: turn.now.monotonic)
-                turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: context.location.origin)
-                return
-            }
+        guard hasMemory(toSave: consumer.saves?.value.lastSize ?? 0) else {
+            consumer.saves?.value.started(through: 0)
+            return consumerLifecycle.saved(consumer, Refusal.shortOfMemory, &turn)
         }
-        consumer.saves?.value.started(size: size, through: 0, at: turn.now.monotonic)
-        consumerLifecycle.saved(consumer, Refusal.shortOfMemory, &turn)
+        var encoder = ProgressEncoder(consumer, isFinal: false)
+        consumer.saves?.value.started(through: encoder.lastSerial)
+        continueSave(of: consumer, with: &encoder, &turn)
+    }
+
+    /// Encodes the next part of a consumer's state. After the last part, sends the state to the directory.
+    private func continueSave(of consumer: Consumer, with encoder: inout ProgressEncoder, _ turn: inout Turn) {
+        consumer.count(steps: encoder.encode(upTo: context.settings.topics.perTurn), &turn)
+        guard hasMemory(toSave: encoder.byteCount) else {
+            consumer.saves?.value.encoded(size: encoder.byteCount, at: turn.now.monotonic)
+            return consumerLifecycle.saved(consumer, Refusal.shortOfMemory, &turn)
+        }
+        guard let snapshot = encoder.snapshot else {
+            consumer.saves?.value.encoder = encoder
+            return turn.schedule(.consumer(consumer.id, .encoding), at: turn.now.monotonic + TopicWork.pause)
+        }
+        consumer.saves?.value.encoded(size: snapshot.progress.count, at: turn.now.monotonic)
+        turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: context.location.origin)
     }
 
     private func hasMemory(toSave size: Int) -> Bool { size <= ConsumerLimits.smallBytes || context.hasMemory(size) }
@@ -150,7 +160,7 @@ final class ConsumerHandler {
         case .saved(let id, let refusal):
             if let consumer = consumers[id] { consumerLifecycle.saved(consumer, refusal, &turn) }
         case .throttled(let id, let time): consumers[id]?.saves?.value.postponeNext(until: time)
-        case .evicted(let id): if let consumer = consumers[id] { consumerLifecycle.evict(consumer, &turn) }
+        case .evicted(let id): consumerLifecycle.handOver(id, &turn)
         }
         deliverDirectoryWrites(&turn)
     }

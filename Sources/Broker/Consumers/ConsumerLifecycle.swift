@@ -2,6 +2,9 @@ import Model
 
 /// Opens and closes consumers, and starts and ends their subscriptions.
 final class ConsumerLifecycle {
+    /// How often a resuming consumer checks whether the queue of announcements has room again, and for how long.
+    private static let backlogWait: (interval: Duration, limit: Duration) = (.milliseconds(50), .seconds(1))
+
     private let context: ShardContext
     private let consumers: Consumers
     private let authorizer: Authorizer
@@ -13,6 +16,7 @@ final class ConsumerLifecycle {
     private let consumerSender: ConsumerSender
     private let sharing: SharingHandler
     private let closedConsumers: ClosedConsumers
+    private let finalSaves: FinalSaves
     /// The stored states of the consumers that are resuming with an expiry of 0. The directory has already deleted such
     /// a state, and gets it back if the node is too overloaded to resume the consumer.
     private var deletedSnapshots: [ConsumerID: ConsumerSnapshot] = [:]
@@ -20,7 +24,8 @@ final class ConsumerLifecycle {
     init(
         context: ShardContext, consumers: Consumers, authorizer: Authorizer, monitoring: MonitoringHandler,
         validator: PublishValidator, saver: ConsumerSaver, memoryLimiter: GroupMemoryLimiter, loader: ConsumerLoader,
-        consumerSender: ConsumerSender, sharing: SharingHandler, closedConsumers: ClosedConsumers
+        consumerSender: ConsumerSender, sharing: SharingHandler, closedConsumers: ClosedConsumers,
+        finalSaves: FinalSaves
     ) {
         self.context = context
         self.consumers = consumers
@@ -33,6 +38,7 @@ final class ConsumerLifecycle {
         self.consumerSender = consumerSender
         self.sharing = sharing
         self.closedConsumers = closedConsumers
+        self.finalSaves = finalSaves
     }
 
     // MARK: Opening
@@ -106,32 +112,10 @@ final class ConsumerLifecycle {
 
     func restore(_ consumer: Consumer, generation: UInt64, from snapshot: ConsumerSnapshot?, _ turn: inout Turn) {
         if let snapshot, !consumer.isDurable { deletedSnapshots[consumer.id] = snapshot }
-        let size = snapshot?.progress.count ?? 0
-        let isShort = size > 0 && !context.hasMemory(size * ConsumerLimits.progressExpansion)
-        if isShort, size > ConsumerLimits.smallBytes { return close(consumer, because: .shortOfMemory, &turn) }
-        let progress: ConsumerProgress
-        do throws(FormatError) { progress = try ConsumerProgress(snapshot?.progress ?? []) } catch {
-            return close(consumer, because: .internal("the consumer's record is damaged (\(error)): reset it"), &turn)
-        }
-        consumer.stage = .resuming(
-            OpenedConsumer(
-                isResumed: snapshot != nil, generation: generation, subscriptions: progress.subscriptions,
-                state: progress.state))
-        consumer.state = progress.state
-        // A new consumer has nothing to restore, and keeps sharing its empty window.
-        if snapshot != nil {
-            consumer.earlierSessions = progress.sessions.suffix(ConsumerLimits.sessions - 1)
-            consumer.window.restore(progress.deliveries, lastNumber: progress.lastNumber)
-        }
-        var cursors: [TopicName: Cursor] = [:]
-        for (name, cursor) in progress.cursors {
-            let deleted = context.deletedGeneration(of: name)
-            let rest = deleted == 0 ? cursor : cursor.generations { $0 > deleted }
-            if !rest.isEmpty { cursors[name] = rest }
-        }
-        consumer.reader.restore(cursors, after: context.topics.deliveredThrough, at: turn.now.monotonic)
-        let bytes = consumer.byteCount + progress.subscriptions.count * Session.subscriptionBytes
-        if isShort, bytes > ConsumerLimits.smallBytes { close(consumer, because: .shortOfMemory, &turn) }
+        let resumption = Resumption(generation: generation, from: snapshot)
+        consumer.stage = .resuming(resumption)
+        consumer.steps.append(.decode(resumption))
+        runSteps(of: consumer, &turn)
     }
 
     func saved(_ consumer: Consumer, _ refusal: Refusal?, _ turn: inout Turn) {
@@ -142,14 +126,134 @@ final class ConsumerLifecycle {
         case (.open, let refusal?):
             refuse(consumer.saves?.value.failed(&turn) ?? [], of: consumer, because: refusal, &turn)
         case (_, let refusal?): close(consumer, because: refusal, &turn)
-        case (.resuming(let opened), nil): resume(consumer, as: opened, &turn)
+        case (.resuming(let resumption), nil):
+            consumer.steps.append(.checkSubscriptions(resumption, from: 0))
+            runSteps(of: consumer, &turn)
         case (.claiming, nil): preconditionFailure("the directory grants a consumer before it confirms the write")
+        }
+    }
+
+    // MARK: Resuming
+
+    /// Decodes up to `limit` subscriptions and cursors of the stored progress, and returns their number.
+    private func decode(_ resumption: Resumption, of consumer: Consumer, limit: Int, _ turn: inout Turn) -> Int {
+        let remaining: Int = resumption.decoder.remainingBytes
+        let isShort = remaining > 0 && !context.hasMemory(remaining * ConsumerLimits.progressExpansion)
+        if isShort, resumption.size > ConsumerLimits.smallBytes {
+            close(consumer, because: .shortOfMemory, &turn)
+            return 0
+        }
+        let portion: (count: Int, cursors: [(TopicName, Cursor)])
+        do throws(FormatError) { portion = try resumption.decoder.decode(upTo: limit) } catch {
+            close(consumer, because: .internal("the consumer's record is damaged (\(error)): reset it"), &turn)
+            return limit
+        }
+        for (name, cursor) in portion.cursors {
+            let deleted = context.deletedGeneration(of: name)
+            let rest = deleted == 0 ? cursor : cursor.generations { $0 > deleted }
+            if !rest.isEmpty { consumer.reader.restore(rest, in: name) }
+        }
+        if resumption.decoder.isFinished {
+            finishDecoding(resumption, of: consumer, at: turn.now.monotonic)
+        } else {
+            consumer.steps.prepend(.decode(resumption))
+        }
+        let bytes = consumer.byteCount + resumption.decoder.subscriptions.count * Session.subscriptionBytes
+        if isShort, bytes > ConsumerLimits.smallBytes { close(consumer, because: .shortOfMemory, &turn) }
+        return portion.count
+    }
+
+    private func finishDecoding(_ resumption: Resumption, of consumer: Consumer, at now: MonotonicTime) {
+        consumer.reader.noteOpening(after: context.topics.deliveredThrough, at: now)
+        // A new consumer has nothing to restore, and keeps sharing its empty window.
+        guard resumption.isResumed else { return }
+        let progress: ConsumerProgress = resumption.decoder.progress
+        consumer.state = progress.state
+        consumer.earlierSessions = progress.sessions.suffix(ConsumerLimits.sessions - 1)
+        consumer.window.restore(progress.deliveries, lastNumber: progress.lastNumber)
+    }
+
+    /// Adds some stored subscriptions to the consumer's demand. After the last one, charges the demand to the user.
+    ///
+    /// The demand is charged in one piece. Otherwise, the first portions of a large consumer could use up a rate, and
+    /// the consumer could never resume.
+    private func check(
+        _ portion: ArraySlice<ConsumerSubscription>, of resumption: Resumption, _ consumer: Consumer, _ turn: inout Turn
+    ) {
+        guard let sessionIndex = context.session(of: consumer) else {
+            return consumer.steps.prepend(.registerSubscriptions(resumption, from: 0))
+        }
+        guard !addsToBacklog(portion, of: consumer) else { return close(consumer, because: .loopIsBehind, &turn) }
+        for id in portion.lazy.map(\.id) {
+            if id.group != nil { resumption.demand.groups.append(id) }
+            guard countsAsAnnouncement(id, for: context.sessions[sessionIndex].principal) else { continue }
+            resumption.demand.announcements += 1
+            if id.filter.hasWildcard { resumption.demand.wildcards += 1 }
+        }
+        if portion.endIndex < resumption.decoder.subscriptions.count {
+            consumer.steps.prepend(.checkSubscriptions(resumption, from: portion.endIndex))
+        } else if let refusal = charge(resumption.demand, of: consumer, sessionIndex, at: turn.now.monotonic) {
+            close(consumer, because: refusal, &turn)
+        } else {
+            consumer.steps.prepend(.registerSubscriptions(resumption, from: 0))
+        }
+    }
+
+    /// Counts the demand of a resuming consumer towards its user's limits. Every refusal reports a brief overload, so
+    /// the consumer keeps its state, and MQTT clients try again.
+    private func charge(
+        _ demand: Resumption.Demand, of consumer: Consumer, _ sessionIndex: SessionIndex, at now: MonotonicTime
+    ) -> Refusal? {
+        guard sharing.hasMemory(toAnnounce: demand.groups, of: consumer) else { return .shortOfMemory }
+        guard context.admitJoins(demand.groups.count, of: sessionIndex, at: now),
+            context.admitWildcards(demand.wildcards, of: sessionIndex, at: now)
+        else { return .loopIsBehind }
+        return context.admitAnnouncements(demand.announcements, of: sessionIndex) ? nil : .peerIsShortOfMemory
+    }
+
+    /// Whether a client's subscriptions need announcements, while too many of them are queued already.
+    private func addsToBacklog(_ portion: ArraySlice<ConsumerSubscription>, of consumer: Consumer) -> Bool {
+        consumer.connection != nil && context.hasControlBacklog(.announcements)
+            && portion.contains { needsAnnouncement($0.id) }
+    }
+
+    /// Pauses a resuming consumer while too many announcements are queued. Its own subscriptions may have filled the
+    /// queue, so the node refuses it only if the queue stays full.
+    private func awaitRoomForAnnouncements(_ resumption: Resumption, of consumer: Consumer, _ turn: inout Turn) {
+        let now: MonotonicTime = turn.now.monotonic
+        let deadline: MonotonicTime = resumption.backlogDeadline ?? now + Self.backlogWait.limit
+        guard now < deadline else { return close(consumer, because: .loopIsBehind, &turn) }
+        resumption.backlogDeadline = deadline
+        turn.schedule(.consumer(consumer.id, .steps), at: now + Self.backlogWait.interval)
+    }
+
+    /// Registers some stored subscriptions, and queues the searches for their unread messages.
+    private func register(
+        _ portion: ArraySlice<ConsumerSubscription>, of resumption: Resumption, _ consumer: Consumer, _ turn: inout Turn
+    ) {
+        let total: Int = resumption.decoder.subscriptions.count
+        let isLarge = total * Session.subscriptionBytes > ConsumerLimits.smallBytes
+        for subscription in portion {
+            if !context.hasMemory(Session.subscriptionBytes), isLarge {
+                return close(consumer, because: .shortOfMemory, &turn)
+            }
+            if let refusal = shapeRefusal(subscription.id, of: consumer) {
+                return close(consumer, because: refusal, &turn)
+            }
+            guard register(subscription, of: consumer, privately: false, &turn) != nil else { continue }
+            consumer.subscriptions.markStarted(subscription.id)
+            if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
+        }
+        if portion.endIndex < total {
+            consumer.steps.prepend(.registerSubscriptions(resumption, from: portion.endIndex))
+        } else {
+            consumer.steps.append(.finishOpening(resumption.opened))
         }
     }
 
     // MARK: Closing
 
-    /// Stores a consumer's final state and releases the consumer.
+    /// Closes a consumer. ``FinalSaves`` stores its final state and releases it, which can take several turns.
     ///
     /// - Parameter refusal: the error for the consumer's pending requests; nil if the consumer's connection has closed.
     func close(
@@ -158,16 +262,17 @@ final class ConsumerLifecycle {
         _ turn: inout Turn
     ) {
         if consumer.connection != nil, !consumer.isOutOfMemory { startPendingSubscriptions(consumer, &turn) }
-        var snapshot = finalSnapshot(of: consumer)
-        if let deleted = deletedSnapshots.removeValue(forKey: consumer.id),
-            refusal?.isBriefOverload == true || consumer.isOutOfMemory
-        {
-            snapshot = deleted
+        let release = FinalSaves.Release(
+            key: consumer.key, address: consumer.address, expiry: expiry,
+            keepsWill: keepsWill && consumer.isOpen && !consumer.isWillDiscarded)
+        // Skip the final save if the client closes with an expiry of 0, because the directory deletes the state.
+        if consumer.isOpen, consumer.isDurable, expiry != .zero {
+            finalSaves.save(consumer, then: release, &turn)
+        } else {
+            let deleted: ConsumerSnapshot? = deletedSnapshots.removeValue(forKey: consumer.id)
+            let isOverloaded = refusal?.isBriefOverload == true || consumer.isOutOfMemory
+            finalSaves.send(release, with: isOverloaded ? deleted : nil, &turn)
         }
-        let keepsWill = keepsWill && consumer.isOpen && !consumer.isWillDiscarded
-        turn.send(
-            .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill),
-            toDirectoryOf: context.location.origin)
         if let refusal {
             let pending = (consumer.saves?.value.requests ?? []) + consumer.steps.compactMap(\.request)
             refuse(consumer.openRequest.map { [$0] } ?? pending, of: consumer, because: refusal, &turn)
@@ -179,21 +284,13 @@ final class ConsumerLifecycle {
         consumers.remove(consumer, reopenDispatcherAfter: context.settings.groups.retryDelay, &turn)
     }
 
-    /// The state to store for a closing consumer; nil if the directory must keep the last saved state.
-    ///
-    /// Thousands of consumers can close at once, and their snapshots wait in the directory's queue. So a large snapshot
-    /// is dropped if the node has no memory for it. The last saved state has every confirmed subscription, and its
-    /// cursors lead to all later messages, except for those from an `enqueue` command.
-    private func finalSnapshot(of consumer: Consumer) -> ConsumerSnapshot? {
-        guard consumer.isOpen, consumer.isDurable else { return nil }
-        var snapshot = consumer.snapshot(isFinal: true).snapshot
-        snapshot.hasUnsavedMessage = consumer.window.hasUnsavedEnqueued
-        let size = snapshot.progress.count
-        if size <= ConsumerLimits.smallBytes || context.hasMemory(size) { return snapshot }
-        return snapshot.hasUnsavedMessage ? snapshot : nil
+    /// Gives up a consumer that another connection wants. The consumer may be closing already.
+    func handOver(_ id: ConsumerID, _ turn: inout Turn) {
+        if let consumer = consumers[id] { evict(consumer, &turn) }
+        finalSaves.prioritize(id)
     }
 
-    func evict(_ consumer: Consumer, _ turn: inout Turn) {
+    private func evict(_ consumer: Consumer, _ turn: inout Turn) {
         if consumer.isOpen { consumer.notify(.consumer(.takenOver), &turn) }
         close(consumer, &turn)
     }
@@ -260,7 +357,7 @@ final class ConsumerLifecycle {
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in wanted {
             if let refusal = refusal(of: subscription, for: consumer, sessionIndex)
-                ?? chargeRates([subscription.id], of: consumer, at: turn.now.monotonic)
+                ?? chargeRates(subscription.id, of: consumer, at: turn.now.monotonic)
             {
                 monitoring.noteRefusal(of: subscription.id.filter, refusal, context.sessions[sessionIndex], &turn)
                 results.append((subscription.id, .failure(refusal)))
@@ -290,40 +387,6 @@ final class ConsumerLifecycle {
         consumerSender.serve(consumer, &turn)
     }
 
-    /// Restores the subscriptions of a consumer that is being opened. Call this method only after the consumer's new
-    /// owner has been saved and replicated.
-    private func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
-        if consumer.connection != nil, context.hasControlBacklog(.announcements),
-            opened.subscriptions.contains(where: { needsAnnouncement($0.id) })
-        {
-            return close(consumer, because: .loopIsBehind, &turn)
-        }
-        let ids: [ConsumerSubscription.ID] = opened.subscriptions.map { $0.id }
-        guard sharing.hasMemory(toAnnounce: ids, of: consumer) else {
-            return close(consumer, because: .shortOfMemory, &turn)
-        }
-        if let refusal = chargeRates(ids, of: consumer, at: turn.now.monotonic) {
-            return close(consumer, because: refusal, &turn)
-        }
-        if let sessionIndex = context.session(of: consumer), !admitAnnouncements(ids, of: sessionIndex) {
-            return close(consumer, because: .peerIsShortOfMemory, &turn)
-        }
-        let isLarge = opened.subscriptions.count * Session.subscriptionBytes > ConsumerLimits.smallBytes
-        for subscription in opened.subscriptions {
-            if !context.hasMemory(Session.subscriptionBytes), isLarge {
-                return close(consumer, because: .shortOfMemory, &turn)
-            }
-            if let refusal = shapeRefusal(subscription.id, of: consumer) {
-                return close(consumer, because: refusal, &turn)
-            }
-            guard register(subscription, of: consumer, privately: false, &turn) != nil else { continue }
-            consumer.subscriptions.markStarted(subscription.id)
-            if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
-        }
-        consumer.steps.append(.finishOpening(opened))
-        runSteps(of: consumer, &turn)
-    }
-
     private func refusal(of subscription: ConsumerSubscription, for consumer: Consumer, _ sessionIndex: SessionIndex)
         -> Refusal?
     {
@@ -345,26 +408,19 @@ final class ConsumerLifecycle {
             denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
             ?? shapeRefusal(id, of: consumer) ?? sharing.membershipRefusal(id, of: consumer)
         guard refusal == nil, consumer.subscriptions[id] == nil else { return refusal }
-        return admitAnnouncements([id], of: sessionIndex) ? nil : .peerIsShortOfMemory
+        let isAdmitted = context.admitAnnouncements(countsAsAnnouncement(id, for: principal) ? 1 : 0, of: sessionIndex)
+        return isAdmitted ? nil : .peerIsShortOfMemory
     }
 
-    /// See ``ShardContext/admitAnnouncements(_:of:)``.
-    private func admitAnnouncements(_ ids: [ConsumerSubscription.ID], of sessionIndex: SessionIndex) -> Bool {
-        let principal = context.sessions[sessionIndex].principal
-        return context.admitAnnouncements(ids.count { countsAsAnnouncement($0, for: principal) }, of: sessionIndex)
-    }
-
-    /// Counts the subscriptions that add a group or a wildcard towards their user's rates. The refusal reports a brief
-    /// overload, so a failed resume keeps its state, and MQTT clients try again.
-    private func chargeRates(_ ids: [ConsumerSubscription.ID], of consumer: Consumer, at now: MonotonicTime) -> Refusal?
-    {
-        guard let sessionIndex = context.session(of: consumer) else { return nil }
-        let principal = context.sessions[sessionIndex].principal
-        let added = ids.filter { consumer.subscriptions[$0] == nil }
-        let wildcards = added.count { $0.filter.hasWildcard && countsAsAnnouncement($0, for: principal) }
+    /// Counts a subscription that adds a group or a wildcard towards its user's rates. The refusal reports a brief
+    /// overload, so MQTT clients try again.
+    private func chargeRates(_ id: ConsumerSubscription.ID, of consumer: Consumer, at now: MonotonicTime) -> Refusal? {
+        guard let sessionIndex = context.session(of: consumer), consumer.subscriptions[id] == nil else { return nil }
+        let isWildcard =
+            id.filter.hasWildcard && countsAsAnnouncement(id, for: context.sessions[sessionIndex].principal)
         let isAdmitted =
-            context.admitJoins(added.count { $0.group != nil }, of: sessionIndex, at: now)
-            && context.admitWildcards(wildcards, of: sessionIndex, at: now)
+            context.admitJoins(id.group == nil ? 0 : 1, of: sessionIndex, at: now)
+            && context.admitWildcards(isWildcard ? 1 : 0, of: sessionIndex, at: now)
         return isAdmitted ? nil : .loopIsBehind
     }
 
@@ -491,6 +547,20 @@ final class ConsumerLifecycle {
                     "the group could not start: it needs a majority of the nodes, room for its position, "
                     + "and a user who is within the rate limit for starting groups"
                 fail(id, of: consumer, because: .unavailable(reason), &turn)
+            case .decode(let resumption): budget -= decode(resumption, of: consumer, limit: budget, &turn)
+            case .checkSubscriptions(let resumption, let start):
+                let portion = resumption.subscriptions(from: start, limit: budget)
+                check(portion, of: resumption, consumer, &turn)
+                budget -= portion.count
+            case .registerSubscriptions(let resumption, let start):
+                let portion = resumption.subscriptions(from: start, limit: budget)
+                guard !addsToBacklog(portion, of: consumer) else {
+                    consumer.steps.prepend(step)
+                    return awaitRoomForAnnouncements(resumption, of: consumer, &turn)
+                }
+                resumption.backlogDeadline = nil
+                register(portion, of: resumption, consumer, &turn)
+                budget -= portion.count
             case .finishOpening(let opened): finishOpening(consumer, as: opened, &turn)
             case .finishSubscribing(let entries, let reference):
                 let results = entries.map { id, result in

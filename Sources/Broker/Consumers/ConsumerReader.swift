@@ -76,9 +76,12 @@ package struct ConsumerReader {
         !cursors.isEmpty && offset <= cursors[topic]?[partition] ?? 0
     }
 
-    package mutating func restore(_ cursors: [TopicName: Cursor], after sequence: UInt64, at now: MonotonicTime) {
-        openedAfter = sequence
-        (self.cursors, waitsUntil) = (cursors, now + ConsumerLimits.replicationWait)
+    /// Sets a cursor that was stored with the consumer.
+    package mutating func restore(_ cursor: Cursor, in topic: TopicName) { cursors[topic] = cursor }
+
+    /// Notes that the consumer was opened after the record with this local sequence number.
+    mutating func noteOpening(after sequence: UInt64, at now: MonotonicTime) {
+        (openedAfter, waitsUntil) = (sequence, now + ConsumerLimits.replicationWait)
     }
 
     /// Moves the consumer's cursor to the end of a topic. Does nothing if the consumer still has a backlog in that

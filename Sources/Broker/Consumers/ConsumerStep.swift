@@ -9,6 +9,12 @@ enum ConsumerStep {
     case awaitInterest(TopicFilter, InterestID?)
     /// Waits until the consumer group that the subscription joins is running. Gives up at the time `until`.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
+    /// Decodes the consumer's stored progress.
+    case decode(Resumption)
+    /// Checks whether the limits allow the stored subscriptions, starting with the one at the index `from`.
+    case checkSubscriptions(Resumption, from: Int)
+    /// Registers the stored subscriptions, starting with the one at the index `from`.
+    case registerSubscriptions(Resumption, from: Int)
     case finishOpening(OpenedConsumer)
     case finishSubscribing([(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)], RequestReference)
     case save(ConsumerSaves.Action)

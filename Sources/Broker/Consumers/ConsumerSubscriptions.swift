@@ -33,12 +33,9 @@ struct ConsumerSubscriptions {
 
     var hasExactlyOnce: Bool { exactlyOnceCount > 0 }
 
-    /// The subscriptions to store, sorted.
-    var started: [ConsumerSubscription] {
-        all.values.filter { !starting.contains($0.id) }.sorted { left, right in
-            guard left.id.filter == right.id.filter else { return left.id.filter < right.id.filter }
-            return (left.id.group ?? "").utf8.lexicographicallyPrecedes((right.id.group ?? "").utf8)
-        }
+    /// The subscriptions to store.
+    var started: Started {
+        Started(count: all.count - starting.count, values: all.values.makeIterator(), starting: starting)
     }
 
     subscript(id: ID) -> ConsumerSubscription? { all[id] }
@@ -155,6 +152,31 @@ struct ConsumerSubscriptions {
     mutating func noteFailure(_ refusal: Refusal, of id: ID) { failures[id] = refusal }
 
     mutating func removeFailure(of id: ID) -> Refusal? { failures.removeValue(forKey: id) }
+}
+
+extension ConsumerSubscriptions {
+    /// The subscriptions that had started at one moment. They are handed out in portions.
+    struct Started {
+        /// Each portion is sorted, so a consumer with up to this many subscriptions always stores them in one order.
+        private static let portionLimit = 256
+
+        /// How many subscriptions are left.
+        fileprivate(set) var count: Int
+        fileprivate var values: Dictionary<ID, ConsumerSubscription>.Values.Iterator
+        fileprivate let starting: Set<ID>
+
+        mutating func removePortion() -> [ConsumerSubscription] {
+            var portion: [ConsumerSubscription] = []
+            while portion.count < min(count, Self.portionLimit), let subscription = values.next() {
+                if !starting.contains(subscription.id) { portion.append(subscription) }
+            }
+            count -= portion.count
+            return portion.sorted { left, right in
+                guard left.id.filter == right.id.filter else { return left.id.filter < right.id.filter }
+                return (left.id.group ?? "").utf8.lexicographicallyPrecedes((right.id.group ?? "").utf8)
+            }
+        }
+    }
 }
 
 extension ConsumerSubscription {

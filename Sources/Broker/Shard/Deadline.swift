@@ -56,6 +56,8 @@ enum Deadline: Hashable {
     case closedSessions
     /// It is time for the next round of ``ClosedConsumers``.
     case closedConsumers
+    /// It is time for the next round of ``FinalSaves``.
+    case finalSaves
     /// It is time for the next round of ``ClosedSubscriptions``.
     case closedSubscriptions
     /// It is time to ask the other nodes to confirm topic changes, to ask again, or to stop waiting for their answers.

@@ -73,18 +73,25 @@ extension Shard {
     package func keepsIndex(of connection: ConnectionID) -> Bool { context.sessions.keepsFeeds(ofClosed: connection) }
 
     /// Runs the next round of cleanup for closed sessions now, instead of in a later iteration of the event loop. Each
-    /// round removes some of their feeds (the delivery state for each topic), and some of their subscriptions.
+    /// round removes some of their feeds (the delivery state for each topic), and some of their subscriptions. It also
+    /// continues the final saves of their consumers.
     ///
     /// - Returns: false if there was nothing to clean up.
     package func freeClosedFeeds(into effects: inout [ShardEffect]) -> Bool {
-        guard !closedSessions.isEmpty || !closedConsumers.isEmpty || !closedSubscriptions.isEmpty else { return false }
+        if closedSessions.isEmpty, closedConsumers.isEmpty, closedSubscriptions.isEmpty, finalSaves.isEmpty {
+            return false
+        }
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         closedSessions.roundIsDue(&turn)
         closedConsumers.roundIsDue(&turn)
         closedSubscriptions.roundIsDue(&turn)
+        finalSaves.roundIsDue(&turn)
         return true
     }
+
+    /// Whether the shard is still encoding the final state of closed consumers. A node that stops should wait for this.
+    package var isSavingClosedConsumers: Bool { !finalSaves.isEmpty }
 
     /// Called when the connection's outbound queue exceeds its limit. The session stops getting messages as they
     /// arrive. It catches up from the log instead.
@@ -205,6 +212,7 @@ extension Shard {
             case .parsedPage: catchUp.dropParsedPage()
             case .closedSessions: closedSessions.roundIsDue(&turn)
             case .closedConsumers: closedConsumers.roundIsDue(&turn)
+            case .finalSaves: finalSaves.roundIsDue(&turn)
             case .closedSubscriptions: closedSubscriptions.roundIsDue(&turn)
             case .topicWork: topicWorker.workOnTopics(&turn)
             case .topicConfirmations: topicHandler.confirmTopicWrites(&turn)

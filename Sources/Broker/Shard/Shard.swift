@@ -19,6 +19,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
     let catchUp: CatchUp
     let closedSessions: ClosedSessions
     let closedConsumers: ClosedConsumers
+    let finalSaves: FinalSaves
     let closedSubscriptions: ClosedSubscriptions
     let history: HistoryHandler
     let retained: RetainedHandler
@@ -95,6 +96,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         catchUp = CatchUp(context: context, reads: reads, monitoring: monitoring, feeds: feeds)
         closedSessions = ClosedSessions(context: context, feeds: feeds)
         closedConsumers = ClosedConsumers(context: context, consumers: consumers)
+        finalSaves = FinalSaves(context: context)
         history = HistoryHandler(context: context, authorizer: authorizer, reads: reads)
         retained = RetainedHandler(context: context, authorizer: authorizer, reads: reads)
         numbering = NumberingHandler(context: context, authorizer: authorizer, reads: reads)
@@ -116,7 +118,7 @@ package final class Shard: ReadStarter, AnnouncementCounter, LoopViewSource {
         consumerLifecycle = ConsumerLifecycle(
             context: context, consumers: consumers, authorizer: authorizer, monitoring: monitoring,
             validator: validator, saver: saver, memoryLimiter: memoryLimiter, loader: loader,
-            consumerSender: consumerSender, sharing: sharing, closedConsumers: closedConsumers)
+            consumerSender: consumerSender, sharing: sharing, closedConsumers: closedConsumers, finalSaves: finalSaves)
         groupMembers = GroupMemberHandler(context: context, monitoring: monitoring, sharing: sharing)
         let deadLetters = DeadLetterWriter(context: context)
         groups = QueueGroupHandler(

@@ -98,7 +98,8 @@ package struct ShardSettings: Sendable {
         /// How many subscriptions of closed sessions one round removes; default 256. It also cancels as many that were
         /// being set up. Closed consumers have rounds of their own, with the same limit.
         package var subscriptionsPerRound = 256
-        /// How many feeds of closed sessions, or backlogs of closed consumers, one round removes; default 4,096.
+        /// How many feeds of closed sessions, or backlogs of closed consumers, one round removes; default 4,096. A
+        /// round of ``FinalSaves`` encodes as many subscriptions and cursors.
         package var feedsPerRound = 4_096
     }
 
@@ -177,8 +178,8 @@ package struct ShardSettings: Sendable {
         package var ceiling = Int.max
         /// The maximum number of topics in a reply to a list request; default 10,000.
         package let listed = 10_000
-        /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
-        /// default 256, which takes about a millisecond.
+        /// How many topics an event loop processes in one iteration when it expands wildcards, rechecks permissions,
+        /// or saves or resumes a consumer; default 256, which takes about a millisecond.
         package var perTurn = 256
         /// How many topic names the shard scans for one connection's list requests before it pauses to serve other
         /// connections; default 10,000. The request that reaches the limit can exceed it by as many names again.

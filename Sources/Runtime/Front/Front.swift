@@ -143,6 +143,12 @@ package struct Front: Sendable {
         return isIdle
     }
 
+    /// Whether any loop is still encoding the final state of closed consumers.
+    func isSavingClosedConsumers() async -> Bool {
+        for port in ports where await port.isSavingClosedConsumers() { return true }
+        return false
+    }
+
     /// Accepts clients again after a drain was cancelled.
     package func reopen() {
         gate.close(false)

@@ -694,6 +694,8 @@ package final class FrontLoop {
         return shard.pauseGroups(at: settings.clock(), into: &effects)
     }
 
+    var isSavingClosedConsumers: Bool { shard.isSavingClosedConsumers }
+
     /// Stops delivering queue group messages to a connection. Returns true if the connection has no messages left to
     /// acknowledge.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }

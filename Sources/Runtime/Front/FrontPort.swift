@@ -303,6 +303,9 @@ package final class FrontPort: MailboxReader {
     /// Pauses the loop's queue groups and saves their progress. Returns true if no message is in flight.
     package func pauseGroups() async -> Bool { await ask { $0.pauseGroups() } ?? true }
 
+    /// Whether the loop is still encoding the final state of closed consumers.
+    func isSavingClosedConsumers() async -> Bool { await ask { $0.isSavingClosedConsumers } ?? false }
+
     /// Whether the loop has webhooks to send right now.
     func isSendingWebhooks() async -> Bool { await ask { $0.webhooks?.isBusy == true } ?? false }
 

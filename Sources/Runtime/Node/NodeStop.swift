@@ -14,6 +14,8 @@ struct NodeStop {
     /// How long to wait for pending HTTP responses. This gives a pending publish enough time to be acknowledged or to
     /// time out.
     private static let answerLimit: Duration = .seconds(6)
+    /// How long to wait for the final saves of the consumers whose clients have disconnected.
+    private static let saveLimit: Duration = .seconds(5)
     /// How long to wait for webhook requests that are in flight.
     private static let webhookLimit: Duration = .seconds(2)
 
@@ -44,8 +46,8 @@ struct NodeStop {
 
     /// Moves all clients to other nodes within `window`, and waits until they have disconnected.
     ///
-    /// Then saves the progress of the queue groups, so that the node that takes over a group does not redeliver
-    /// acknowledged messages.
+    /// Then saves the progress of the consumers and queue groups, so that the nodes that take them over do not
+    /// redeliver acknowledged messages.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // If there is no other node, disconnect the clients at once.
@@ -58,6 +60,7 @@ struct NodeStop {
         // The wait needs a time limit, because some clients ignore the close frame.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit
         await wait(atMost: grace) { await front.clientCount() == 0 }
+        await wait(atMost: saveLimit) { await !front.isSavingClosedConsumers() }
         _ = await front.pauseGroups()
         await wait(atMost: webhookLimit) { [front] in await !front.ports[0].isSendingWebhooks() }
     }

@@ -106,7 +106,8 @@ struct ConsumerSavesTests {
 
     @Test("run one at a time, with a pause after a large record")
     mutating func oneAtATime() {
-        saves.started(size: 128 << 10, through: 0, at: .zero)
+        saves.started(through: 0)
+        saves.encoded(size: 128 << 10, at: .zero)
         saves.saveSoon(then: .reply(.done, .named("1")), &turn)
         #expect(turn.nextDeadline == .distantFuture)
         _ = saves.succeeded(&turn)
@@ -116,7 +117,7 @@ struct ConsumerSavesTests {
     @Test("refuse only the requests of a failed save, and are tried again")
     mutating func failure() {
         saves.saveSoon(then: .reply(.done, .named("1")), &turn)
-        saves.started(size: 100, through: 0, at: .zero)
+        saves.started(through: 0)
         saves.saveSoon(then: .reply(.done, .named("2")), &turn)
         let refused = saves.failed(&turn)
         #expect(refused.map(\.id) == [Array("1".utf8)] && saves.requests.map(\.id) == [Array("2".utf8)])
@@ -165,7 +166,7 @@ struct ConsumerReaderTests {
     mutating func rewinding() {
         var cursor = Cursor()
         cursor.advance(partition, to: 5)
-        reader.restore([topic("a"): cursor], after: 0, at: .zero)
+        reader.restore(cursor, in: topic("a"))
         reader.catchUp(in: topic("a"))
         reader.readStarted(ReadID(rawValue: 1), for: .backlog(topic("a")))
         reader.rewind(before: delivery(4))

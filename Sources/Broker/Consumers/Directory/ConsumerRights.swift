@@ -36,7 +36,7 @@ package struct ConsumerRights: Equatable, Sendable {
         // an older version of Roost, which stored no rights.
         guard let rights = record.rights, !includes(rights) else { return true }
         guard let own = claim(),
-            let subscriptions = ConsumerProgress.subscriptions(
+            let subscriptions = ProgressDecoder.subscriptions(
                 in: record.snapshot.progress, atMost: ConsumerLimits.checkedSubscriptions), !subscriptions.isEmpty
         else { return false }
         let holder = rights.claim()

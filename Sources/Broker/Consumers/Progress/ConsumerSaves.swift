@@ -17,7 +17,7 @@ package struct ConsumerSaves {
     /// The delay before a save that is not urgent. A large record waits longer: one more second for each full 64 KiB.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
-    /// The minimum time between the starts of two saves: 25 ms for every full 64 KiB that the earlier save wrote.
+    /// The minimum time between two saves: 25 ms for every full 64 KiB that the earlier save wrote.
     /// Without this delay, many tiny requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
@@ -29,6 +29,8 @@ package struct ConsumerSaves {
     /// The size of the state at the last attempt to save it, in bytes.
     private(set) var lastSize = 0
     private var earliest = MonotonicTime.zero
+    /// The encoder of the current save, between two of its steps.
+    @Indirect var encoder: ProgressEncoder?
 
     package init(of id: ConsumerID) { self.id = id }
 
@@ -52,9 +54,17 @@ package struct ConsumerSaves {
         schedule(at: turn.now.monotonic, &turn)
     }
 
-    package mutating func started(size: Int, through serial: UInt64, at now: MonotonicTime) {
-        earliest = now + Self.spacing * (size >> 16)
-        (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
+    /// Starts a save. Changes from now on go into the next one.
+    ///
+    /// - Parameter serial: the serial number of the last delivery that the save includes.
+    package mutating func started(through serial: UInt64) {
+        (inFlight, waiting, dueAt) = (waiting + [.send(through: serial)], [], .distantFuture)
+    }
+
+    /// Notes how many bytes the current save has encoded, when it has finished encoding or has given up.
+    package mutating func encoded(size: Int, at now: MonotonicTime) {
+        lastSize = size
+        postponeNext(until: now + Self.spacing * (size >> 16))
     }
 
     /// Makes the next save of the consumer's state wait at least until `time`.
