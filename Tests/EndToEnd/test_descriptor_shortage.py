@@ -1,4 +1,4 @@
-"""A node has no file descriptor left for a new connection."""
+"""A node has no file descriptor left."""
 
 import resource
 import socket
@@ -9,6 +9,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from cluster import LIMIT, Cluster, eventually
+from live import Refused, live
 
 
 def loops_are_asleep(node):
@@ -55,6 +56,36 @@ def test_a_node_without_free_descriptors_keeps_serving_its_connections():
         while time.monotonic() < end:
             ask_all()
         resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+
+
+def test_a_will_that_is_withdrawn_while_the_log_cannot_be_written_is_not_published():
+    with Cluster(1) as (node,), live(node) as writer, live(node) as polite, live(node) as rude:
+        for topic in ["filler", "wills"]:
+            writer.create(topic)
+        for name, client in [("polite", polite), ("rude", rude)]:
+            client.ask("open-consumer", consumer=name, will={"topicName": "wills", "message": name})
+        limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        # The log fails when it needs its next file.
+        for _ in range(200):
+            try:
+                writer.publish("filler", "x" * 1_000_000, ack="stored")
+            except Refused as refusal:
+                if "cannot be written" in str(refusal):
+                    break
+        else:
+            raise AssertionError("the log has not failed")
+        polite.ask("close-consumer")
+        rude.close()
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+
+        def statuses():
+            rows = writer.ask("list-rows", topicName="$consumers")["messages"]
+            return [row["data"]["attributes"]["status"] for row in rows]
+
+        eventually("both consumers are released", lambda: statuses() == ["released", "released"])
+        eventually("a will is published", lambda: writer.history("wills"))
+        assert [message["data"] for message in writer.history("wills")] == ["rude"]
 
 
 def test_a_new_node_has_room_for_the_descriptors_of_its_clients():

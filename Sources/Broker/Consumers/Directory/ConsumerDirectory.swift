@@ -306,7 +306,7 @@ package struct ConsumerDirectory {
             record.snapshot = snapshot
             record.will = nil
             if !table.canRestore(record, isAdmin: holder.isAdmin) { record.expiry = .zero }
-            cleanUp(record, &turn)
+            storeFinalRecord(record, &turn)
         } else if holder.record.status == .held, !isSuperseded(holder) {
             var record = holder.record
             if let snapshot { record.snapshot = snapshot }
@@ -314,12 +314,20 @@ package struct ConsumerDirectory {
             if findRoom(for: &record, isAdmin: holder.isAdmin, mustSave: mustSave) != nil { record = holder.record }
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
-            cleanUp(record, &turn)
+            storeFinalRecord(record, &turn)
             writtenSize = table[key]?.size ?? 0
             if !key.isGroup { openBudget.charge(writtenSize, to: record.account, at: turn.now.monotonic) }
         }
         if table[key] != nil { reviews.append(key, &turn) }
         proceed(key, &turn)
+    }
+
+    /// Stores the last record of a holder that has closed its consumer.
+    ///
+    /// If the node cannot write now, the table keeps the record until it can. Otherwise the previous record would stay
+    /// in effect, with a will that the client may have withdrawn. That still happens if the node stops before then.
+    private mutating func storeFinalRecord(_ record: ConsumerRecord, _ turn: inout Turn) {
+        if let unwritten = cleanUp(record, &turn) { table.writeLater(unwritten) }
     }
 
     private func isSuperseded(_ holder: Holder) -> Bool {
@@ -524,9 +532,15 @@ package struct ConsumerDirectory {
 
     /// Cleans up consumers where necessary. It looks only at consumers whose record has changed or whose deadline has
     /// come, and only at a limited number of them per call.
+    ///
+    /// First retries an unwritten record. It does so even if the consumer has a new holder, which may never write.
     mutating func reviewsAreDue(_ turn: inout Turn) {
-        for key in reviews.removeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
-            review(key, &turn)
+        for key in reviews.removeDue(&turn) {
+            if !table.retryWrite(of: key, at: turn.now.wall) {
+                reviews.schedule(key, after: settings.groups.retryDelay, &turn)
+            } else if loader.isFinished, holders[key] == nil, claims[key] == nil {
+                review(key, &turn)
+            }
         }
     }
 
@@ -551,7 +565,10 @@ package struct ConsumerDirectory {
         // This node may be behind. Only its peers can tell whether a group has gained a stored member, or whether the
         // client of a will has returned on another node.
         let isTakeover = writer != ledger.origin
-        guard isTakeover || key.isGroup || handedOver[key] != nil else { return cleanUp(record, &turn) }
+        guard isTakeover || key.isGroup || handedOver[key] != nil else {
+            cleanUp(record, &turn)
+            return
+        }
         if key.isGroup, record.status == .held, writer.node != ledger.origin.node {
             // The dispatcher's node had a member, even if this node has started too late to see it.
             departures.noteIfUnknown(writer.node, in: key, at: turn.now.monotonic)
@@ -599,7 +616,11 @@ package struct ConsumerDirectory {
     /// the will. If the consumer has expired, ends the consumer. Then stores the updated record.
     ///
     /// - Parameter afterClaim: whether a majority has agreed to the cleanup. Only then does an unused group end.
-    private mutating func cleanUp(_ record: ConsumerRecord, afterClaim: Bool = false, _ turn: inout Turn) {
+    /// - Returns: the updated record if it was not stored, because the node could not write it or publish its will. A
+    ///   later review starts again from the record in the table.
+    @discardableResult private mutating func cleanUp(
+        _ record: ConsumerRecord, afterClaim: Bool = false, _ turn: inout Turn
+    ) -> ConsumerRecord? {
         var record = record
         if record.version.writer == ledger.origin {
             record.version.revision += 1
@@ -617,8 +638,10 @@ package struct ConsumerDirectory {
                 record.end(at: turn.now.wall)
             }
             _ = try table.write(record).get()
+            return nil
         } catch {
             reviews.schedule(record.key, after: settings.groups.retryDelay, &turn)
+            return record
         }
     }
 

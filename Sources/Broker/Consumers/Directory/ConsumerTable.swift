@@ -28,6 +28,8 @@ struct ConsumerTable {
     /// The names of the rows that this node owns and has cleared. The node reuses them for new records.
     private var freeRows = ArrivalList<String>()
     private var nextRow = 0
+    /// The rows whose record exists only in memory so far. See ``writeLater(_:)``.
+    private var unwrittenRows: [ConsumerKey: String] = [:]
     /// How many records refer to each group.
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
@@ -134,6 +136,26 @@ struct ConsumerTable {
         return result
     }
 
+    /// Makes a record current although the node cannot write it now. Call ``retryWrite(of:at:)`` until that succeeds.
+    mutating func writeLater(_ record: ConsumerRecord) {
+        let growth = Self.footprint(of: record) - Self.footprint(of: self[record.key])
+        if growth != 0 { ledger.chargeGrowth(growth, to: record.account) }
+        let row: String = unwrittenRows[record.key] ?? ownRow(of: record.key) ?? unusedRow()
+        set(row, to: record)
+        unwrittenRows[record.key] = row
+    }
+
+    /// Writes the record that ``writeLater(_:)`` has kept, if there is one. Returns false if it is still unwritten.
+    mutating func retryWrite(of key: ConsumerKey, at now: WallTime) -> Bool {
+        guard let row = unwrittenRows[key], var record = records[key]?[row] else { return true }
+        // Do not encode a large record while the ledger refuses all writes.
+        guard ledger.unavailableReason == nil else { return false }
+        // The grace period of a tombstone begins when the peers can receive it.
+        if record.status == .ended { record.since = now }
+        if case .success = write(record, to: row) { return true }
+        return false
+    }
+
     /// The earliest time at which this node may delete its copy of a consumer's record; nil if it has no copy or still
     /// needs it.
     ///
@@ -194,6 +216,7 @@ struct ConsumerTable {
     private mutating func set(_ row: String, to record: ConsumerRecord?) {
         if let key = keysOfRows.removeValue(forKey: row), let old = records[key]?.removeValue(forKey: row) {
             if records[existing: key].isEmpty { records[key] = nil }
+            if unwrittenRows[key] == row { unwrittenRows[key] = nil }
             count(old, times: -1)
         }
         guard let record else {
