@@ -79,7 +79,7 @@ package enum ConsumerMessage: Sendable {
 
     package struct Inquiry: Sendable {
         let origin: Origin
-        let number: UInt64
+        package let number: UInt64
         /// When the sender of this inquiry began to open the consumer, according to its ``ClaimClock``; nil if the
         /// sender is not opening it. Two nodes may try to open the same consumer at once. If their clients have equal
         /// rights, the later attempt wins.

@@ -4,7 +4,7 @@ import Testing
 
 private let key = ConsumerKey.exclusive(user: [1], name: [2])
 
-/// The directories of a cluster, which all know one consumer. Their tables are not replicated.
+/// The directories of a cluster, which all know one consumer. Their tables are replicated only on request.
 private final class Directories {
     var time = Duration.zero
     /// The consumer that is opened, saved and closed.
@@ -20,6 +20,7 @@ private final class Directories {
     private(set) var delayed: [(message: ConsumerMessage, sender: UInt64, receiver: UInt64)] = []
     private var evicted: [(id: ConsumerID, node: UInt64)] = []
     private var directories: [UInt64: ConsumerDirectory] = [:]
+    private var ledgers: [UInt64: TestLedger] = [:]
     private var told: [String] = []
     private var openCount = 0
 
@@ -27,6 +28,7 @@ private final class Directories {
         for node in 1...nodes {
             let ledger = TestLedger(home: TestLedger.origin(node))
             ledger.memberCount = Int(nodes)
+            ledgers[node] = ledger
             directories[node] = ConsumerDirectory(settings: ShardSettings(), ledger: ledger)
             var peers = Peers()
             _ = peers.update(
@@ -79,6 +81,20 @@ private final class Directories {
     func deliver(from sender: UInt64, to receiver: UInt64) {
         guard let index = delayed.firstIndex(where: { $0.sender == sender && $0.receiver == receiver }) else { return }
         deliverMessage(delayed.remove(at: index).message, on: receiver)
+    }
+
+    /// Gives one node the records that another node has written.
+    func replicate(from sender: UInt64, to receiver: UInt64) {
+        for item in ledgers[sender]!.records { run(on: receiver) { $0.merge(item, &$1) } }
+    }
+
+    /// Drops the oldest delayed message to a node, which must be an inquiry, and reports the loss to its sender.
+    func loseInquiry(to receiver: UInt64) throws {
+        let (message, sender, _) = delayed.remove(at: try #require(delayed.firstIndex { $0.receiver == receiver }))
+        guard case .inquiry(let key, let inquiry, let peer) = message else {
+            preconditionFailure("unexpected message: \(message)")
+        }
+        run(on: sender) { $0.inquiryLost(key, number: inquiry.number, to: peer, &$1) }
     }
 
     /// Delivers messages and closes evicted consumers until nothing is left to do.
@@ -291,6 +307,35 @@ struct ConsumerDirectoryTests {
         #expect(cluster.open(1) == ["1 starts", "stored"])
         #expect(cluster.open(2, on: node) == ["1 evicted"])
         #expect(cluster.close(1, progress: 7) == ["2 resumes [7]", "stored"])
+    }
+
+    /// Node 1 holds the consumer, and node 2 wants it. The inquiry to one node is lost, and the other is delivered.
+    private func takeover(losingInquiryTo node: UInt64) throws -> Directories {
+        let cluster = Directories(nodes: 3)
+        cluster.open(1)
+        cluster.replicate(from: 1, to: 2)
+        cluster.close(1, progress: 7)
+        cluster.delaysMessages = true
+        cluster.open(2, on: 2)
+        try cluster.loseInquiry(to: node)
+        cluster.finish()
+        return cluster
+    }
+
+    @Test("asks the holder's node again if its inquiry is lost, but no other node")
+    func lostInquiry() throws {
+        #expect(try takeover(losingInquiryTo: 3).holders.contains(2))
+        let cluster = try takeover(losingInquiryTo: 1)
+        #expect(!cluster.holders.contains(2))
+        cluster.delaysMessages = false
+        #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 resumes [7]", "stored"])
+    }
+
+    @Test("stops waiting for the holder's node after 3 s")
+    func silentHolder() throws {
+        let cluster = try takeover(losingInquiryTo: 1)
+        cluster.time = .seconds(3)
+        #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 resumes []", "stored"])
     }
 
     @Test("lets no claim that has already lost defeat a later one", arguments: [0, 50])

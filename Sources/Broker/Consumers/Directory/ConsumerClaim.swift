@@ -23,6 +23,8 @@ struct ConsumerClaim {
     let inquiry: ConsumerMessage.Inquiry
     private let startTime: MonotonicTime
     private var awaited: Set<Origin> = []
+    /// The nodes whose inquiry was lost since the last call of ``ask(_:about:_:)``, which asks them again.
+    private var lost: Set<Origin> = []
     private var answered: Set<NodeID> = []
     private(set) var newest: ConsumerRecord?
 
@@ -46,7 +48,7 @@ struct ConsumerClaim {
         for peer in open.subtracting(awaited).sorted() {
             turn.send(.inquiry(key, inquiry, to: peer), toDirectoryOf: peer)
         }
-        awaited = open
+        (awaited, lost) = (open, [])
     }
 
     mutating func add(_ record: ConsumerRecord?, from origin: Origin) {
@@ -55,10 +57,18 @@ struct ConsumerClaim {
         if let record, newest.map({ $0.version < record.version }) ?? true { newest = record }
     }
 
-    mutating func inquiryLost(to peer: Origin) { awaited.remove(peer) }
+    mutating func inquiryLost(to peer: Origin) {
+        if awaited.remove(peer) != nil { lost.insert(peer) }
+    }
 
+    /// Whether the claim must wait for more answers.
+    ///
+    /// A lost inquiry counts only if it was meant for the node that holds the consumer, or that is about to publish its
+    /// will. Only that node knows the latest progress, and it must learn that the client has returned.
     func awaitsAnswers(at now: MonotonicTime) -> Bool {
-        !awaited.isEmpty && now < startTime + Self.reachableNodeTimeout
+        let lacksWriter: Bool =
+            newest.map { ($0.status == .held || $0.will != nil) && lost.contains($0.version.writer) } ?? false
+        return (!awaited.isEmpty || lacksWriter) && now < startTime + Self.reachableNodeTimeout
     }
 
     func hasMajority(of members: Int) -> Bool { answered.count > members / 2 }

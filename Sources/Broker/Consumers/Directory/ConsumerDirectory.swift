@@ -135,7 +135,7 @@ package struct ConsumerDirectory {
     }
 
     /// Applies a row update from the table `$consumers`.
-    mutating func merge(_ item: Sequenced, _ turn: inout Turn) {
+    package mutating func merge(_ item: Sequenced, _ turn: inout Turn) {
         guard !item.isSilent, item.record.origin != ledger.origin, let message = item.record.message,
             let row = message.key, loader.isNewest(item.record, of: row)
         else { return }
@@ -415,7 +415,7 @@ package struct ConsumerDirectory {
         proceed(key, &turn)
     }
 
-    mutating func inquiryLost(_ key: ConsumerKey, number: UInt64, to peer: Origin, _ turn: inout Turn) {
+    package mutating func inquiryLost(_ key: ConsumerKey, number: UInt64, to peer: Origin, _ turn: inout Turn) {
         guard claims[key]?.inquiry.number == number else { return }
         claims[existing: key].inquiryLost(to: peer)
         proceed(key, &turn)
@@ -434,8 +434,9 @@ package struct ConsumerDirectory {
             let isTaken: Bool = isCleanup && (isInUse(key) || mayHaveUnreachableMember(key, at: turn.now.monotonic))
             answer(inquiry, about: key, isTaken: isTaken, &turn)
         }
-        guard var claim = claims[key], !claim.awaitsAnswers(at: turn.now.monotonic) else { return }
+        guard var claim = claims[key] else { return }
         claim.add(table[key], from: ledger.origin)
+        guard !claim.awaitsAnswers(at: turn.now.monotonic) else { return }
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
         let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
         // Loading or saving the consumer's position needs a majority of the nodes. A consumer that does neither can be
