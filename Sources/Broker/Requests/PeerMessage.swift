@@ -3,7 +3,7 @@ import Model
 /// A message from one event loop to another, on the same node or on a peer.
 ///
 /// Peer messages are not stored. Each one is delivered at most once. They arrive in order unless the sending or
-/// receiving node restarts.
+/// receiving node restarts. The exceptions are described at ``skipsQueue`` and ``isHandover``.
 package enum PeerMessage: Sendable {
     /// Sends a request to the connection that should answer it.
     case request(RoutedRequest)
@@ -82,7 +82,7 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// Whether this message may be queued for a peer even if client traffic has filled the queue. True only for the
+    /// Whether this message may use the whole reserve if client traffic has filled a peer's queue. True only for the
     /// kinds of message that can revoke rights or confirm a revocation.
     ///
     /// Ordinary clients cannot use these messages to flood the queue. Only admins can send an `instruction`. Each event
@@ -90,6 +90,15 @@ package enum PeerMessage: Sendable {
     package var mayUseReserve: Bool {
         switch self {
         case .instruction, .registryProbe, .registryProgress: true
+        default: false
+        }
+    }
+
+    /// Whether a client that opens a consumer waits for this message. It gets extra room in the queue for a peer. If
+    /// the peer cannot write, it overtakes messages of other kinds.
+    package var isHandover: Bool {
+        switch self {
+        case .consumer(.inquiry), .consumer(.answer), .consumer(.denied): true
         default: false
         }
     }

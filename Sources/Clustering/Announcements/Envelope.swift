@@ -18,6 +18,9 @@ package struct Envelope: Equatable, Sendable {
     /// Whether the message may use the extra queue space that is kept for revoking rights. See
     /// ``ReplicationSettings/reservedPeerMessageBytes``.
     package let mayUseReserve: Bool
+    /// Whether the message helps to move a consumer between nodes. It may then use half of the reserve. If the receiver
+    /// cannot write to its disk, and so grants no credit, the message skips the queue.
+    package let isHandover: Bool
     /// Whether the message stays queued while the receiver is considered dead.
     package let outlastsOutage: Bool
     /// Whether the message is sent at once, whatever the receiver's flow control credit. It can then overtake other
@@ -29,8 +32,8 @@ package struct Envelope: Equatable, Sendable {
 
     package init(
         to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
-        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, outlastsOutage: Bool = false,
-        skipsQueue: Bool = false, series: Int? = nil, _ bytes: [UInt8]
+        needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, isHandover: Bool = false,
+        outlastsOutage: Bool = false, skipsQueue: Bool = false, series: Int? = nil, _ bytes: [UInt8]
     ) {
         self.node = node
         self.loop = loop
@@ -38,6 +41,7 @@ package struct Envelope: Equatable, Sendable {
         self.returnPolicy = returnPolicy
         self.needs = needs
         self.mayUseReserve = mayUseReserve
+        self.isHandover = isHandover
         self.outlastsOutage = outlastsOutage
         self.skipsQueue = skipsQueue
         self.series = series

@@ -168,9 +168,12 @@ extension Replication {
     /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
     /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or
     /// kept. A kept message is dropped if it is still unsent when the peer is declared dead, unless it has
-    /// ``Envelope/outlastsOutage``. None of this applies to a message with ``Envelope/skipsQueue``.
+    /// ``Envelope/outlastsOutage``. None of this applies to a message with ``Envelope/skipsQueue``, or to one with
+    /// ``Envelope/isHandover`` while the peer cannot write.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
-        if envelope.skipsQueue {
+        let fitsFrame: Bool =
+            envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead
+        if envelope.skipsQueue || (envelope.isHandover && fitsFrame && isBlockedByDisk(envelope)) {
             guard let index = index(of: envelope.node), lanes[index].version >= envelope.needs else { return }
             return sendUnsequenced([.peerMessage(loop: envelope.loop, envelope.bytes)], on: index, in: &turn)
         }
@@ -178,8 +181,7 @@ extension Replication {
         let limit = queueLimit(for: envelope)
         guard let index = index(of: envelope.node), lanes[index].isReachable || envelope.outlastsOutage,
             lanes[index].version >= envelope.needs,
-            !lanes[index].isSilent || envelope.returnPolicy == .never,
-            envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead,
+            !lanes[index].isSilent || envelope.returnPolicy == .never, fitsFrame,
             lanes[index].peerMessages.append(envelope, limit: limit)
         else {
             if let series = envelope.series { brokenSeries.insert(series) }
@@ -190,13 +192,27 @@ extension Replication {
         flush(in: &turn)
     }
 
+    /// Sends the queued handover messages of a peer that has become unwritable. Otherwise later ones would overtake
+    /// them, and they would take consumers away from their new holders when the peer recovers.
+    mutating func rerouteHandovers(of index: LaneIndex, in turn: inout ReplicationTurn) {
+        for envelope in lanes[index].peerMessages.remove(where: { $0.isHandover }) { route(envelope, in: &turn) }
+    }
+
+    /// Whether the receiver responds and could read the message, but grants no credit because it cannot write.
+    private func isBlockedByDisk(_ envelope: Envelope) -> Bool {
+        guard let index = index(of: envelope.node), !lanes[index].isWritable else { return false }
+        return lanes[index].isReachable && !lanes[index].isSilent
+            && lanes[index].version >= max(envelope.needs, WireVersions.barriers)
+    }
+
     private func queueLimit(for envelope: Envelope) -> Int {
         if envelope.outlastsOutage, let lane = index(of: envelope.node),
             !lanes[lane].isReachable || lanes[lane].isGivenUp
         {
             return settings.outagePeerMessageBytes
         }
-        return settings.peerMessageBytes + (envelope.mayUseReserve ? settings.reservedPeerMessageBytes : 0)
+        if envelope.mayUseReserve { return settings.peerMessageBytes + settings.reservedPeerMessageBytes }
+        return settings.peerMessageBytes + (envelope.isHandover ? settings.reservedPeerMessageBytes / 2 : 0)
     }
 
     /// Whether a peer is dead or removed, and nothing waits for it any more.

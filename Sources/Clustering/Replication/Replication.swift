@@ -393,6 +393,7 @@ package struct Replication {
             if lanes[index].isWritable != isWritable(lanes[index].peer) {
                 lanes[index].isWritable.toggle()
                 peersVersion += 1
+                if !lanes[index].isWritable { rerouteHandovers(of: index, in: &turn) }
             }
             let silence = lanes[index].silence(at: turn.now)
             // After a stall of this node, the peer's frames may still be queued, so its silence proves nothing yet.

@@ -117,6 +117,7 @@ package struct ReplicationSettings: Sendable {
     package var peerMessageBytes = 16 * 1_024 * 1_024
     /// Extra queue space in bytes, on top of ``peerMessageBytes``. It is reserved for messages that revoke rights or
     /// confirm a revocation. These messages can then be sent even if clients have filled the queue with requests.
+    /// Messages that move a consumer between nodes may use the first half, but no more, because clients cause them.
     package var reservedPeerMessageBytes = 4 * 1_024 * 1_024
     /// How many bytes of revocations may wait for a peer that is dead or has long been silent. It misses further ones.
     package var outagePeerMessageBytes = 1_024 * 1_024

@@ -85,8 +85,8 @@ extension Engine: NodeServices {
         } else {
             let envelope = Envelope(
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
-                mayUseReserve: peerMessage.mayUseReserve, outlastsOutage: peerMessage.outlastsOutage,
-                skipsQueue: peerMessage.skipsQueue,
+                mayUseReserve: peerMessage.mayUseReserve, isHandover: peerMessage.isHandover,
+                outlastsOutage: peerMessage.outlastsOutage, skipsQueue: peerMessage.skipsQueue,
                 series: peerMessage.series, peerMessage.encoded)
             if !control.send(peerMessage, in: envelope) { loops[sender]?.returnUndelivered(peerMessage) }
         }

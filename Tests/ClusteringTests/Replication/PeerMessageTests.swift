@@ -40,6 +40,33 @@ struct PeerMessageTests {
         #expect(bench.right.peerMessages == ["urgent"])
     }
 
+    @Test("reach a peer that cannot write if they hand over a consumer and fit into a frame")
+    func handoverWithoutCredit() {
+        var bench = bench()
+        let right = bench.right.id
+        bench.right.replication.isAccepting = false
+        var now = MonotonicTime.zero
+        for round in 0..<12 {
+            if round == 2 {
+                // The peer grants no credit, but does not count as unwritable yet.
+                let early = Envelope(to: right, loop: 0, from: 0, isHandover: true, Array("early".utf8))
+                bench.left.act(at: now) { $0.route(early, in: &$1) }
+            }
+            now = now + .milliseconds(250)
+            bench.right.advance(to: now)
+            bench.left.advance(to: now)
+            bench.runUntilIdle(at: now)
+        }
+        let inquiry = Envelope(to: right, loop: 0, from: 0, isHandover: true, Array("inquiry".utf8))
+        let huge = Envelope(to: right, loop: 0, from: 0, isHandover: true, [UInt8](repeating: 0, count: 3 << 20))
+        for message in [envelope("queued", to: right), inquiry, huge] {
+            bench.left.act(at: now) { $0.route(message, in: &$1) }
+        }
+        bench.runUntilIdle(at: now)
+        #expect(bench.right.peerMessages == ["early", "inquiry"])
+        #expect(bench.left.lost.count == 1)
+    }
+
     @Test("arrive once and in order, whichever frames are lost")
     func order() {
         var bench = bench()
@@ -96,6 +123,28 @@ struct PeerMessageTests {
         #expect(bench.left.lost.suffix(2).map { String(decoding: $0.bytes, as: UTF8.self) } == ["a", "b"])
         bench.runUntilIdle()
         #expect(bench.right.peerMessages.last == "stop")
+    }
+
+    @Test("can use half of the reserve to hand over a consumer, and stay in order")
+    func handoverReserve() {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 2 * LaneFrame.targetBytes
+        settings.peerMessageBytes = LaneFrame.targetBytes
+        settings.reservedPeerMessageBytes = 8
+        var bench = bench(settings)
+        let right = bench.right.id
+        let flood = envelope(String(repeating: "x", count: LaneFrame.targetBytes), to: right)
+        for _ in 0..<10 { bench.left.act { $0.route(flood, in: &$1) } }
+        let messages: [Envelope] = [
+            Envelope(to: right, loop: 0, from: 0, isHandover: true, Array("move".utf8)),
+            Envelope(to: right, loop: 0, from: 0, isHandover: true, Array("b".utf8)),
+            Envelope(to: right, loop: 0, from: 0, mayUseReserve: true, Array("stop".utf8)),
+        ]
+        for message in messages { bench.left.act { $0.route(message, in: &$1) } }
+        #expect(bench.left.lost.last?.bytes == Array("b".utf8))
+        bench.runUntilIdle()
+        let last: [String] = Array(bench.right.peerMessages.suffix(2))
+        #expect(last == ["move", "stop"])
     }
 
     @Test("are dropped if an earlier message of their series was returned")

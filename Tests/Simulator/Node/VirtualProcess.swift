@@ -128,8 +128,8 @@ package final class VirtualProcess {
             .peerMessage(
                 Envelope(
                     to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy,
-                    mayUseReserve: peerMessage.mayUseReserve, outlastsOutage: peerMessage.outlastsOutage,
-                    skipsQueue: peerMessage.skipsQueue,
+                    mayUseReserve: peerMessage.mayUseReserve, isHandover: peerMessage.isHandover,
+                    outlastsOutage: peerMessage.outlastsOutage, skipsQueue: peerMessage.skipsQueue,
                     peerMessage.encoded)))
     }
 

@@ -26,11 +26,14 @@ package struct EnvelopeQueue {
     }
 
     /// Removes and returns the queued messages whose ``ReturnPolicy`` allows them to go back to their senders.
-    package mutating func removeReturnable() -> [Envelope] {
-        let returned: [Envelope] = envelopes.filter { $0.returnPolicy != .never }
-        envelopes.removeAll { $0.returnPolicy != .never }
-        bytes -= returned.reduce(0) { $0 + $1.bytes.count }
-        return returned
+    package mutating func removeReturnable() -> [Envelope] { remove(where: { $0.returnPolicy != .never }) }
+
+    /// Removes and returns the queued messages that match, oldest first.
+    mutating func remove(where matches: (Envelope) -> Bool) -> [Envelope] {
+        let removed: [Envelope] = envelopes.filter(matches)
+        envelopes.removeAll(where: matches)
+        bytes -= removed.reduce(0) { $0 + $1.bytes.count }
+        return removed
     }
 
     /// Drops the queued messages, except those with ``Envelope/outlastsOutage``. Call it when the peer is dead.
