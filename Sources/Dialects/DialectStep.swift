@@ -28,6 +28,8 @@ package enum DialectStep: Sendable {
     case setReading(Bool)
     /// Tell the connection that ``Dialect/encoding`` has changed. Allowed only before the first subscription.
     case updateEncoding
+    /// Discard the will of the connection's consumer at once, even if earlier requests are still waiting.
+    case discardWill
 }
 
 /// Identifies a branch: an additional session on a connection. A branch has the connection's identity but its own read

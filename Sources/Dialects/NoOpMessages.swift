@@ -27,7 +27,7 @@ package struct NoOpMessages {
                 note(request.command)
                 hasRequest = true
             case .logIn, .yield: hasRequest = true
-            case .open, .end, .send, .sendBinary, .close, .wake, .setReading, .updateEncoding: break
+            case .open, .end, .send, .sendBinary, .close, .wake, .setReading, .updateEncoding, .discardWill: break
             }
         }
         if !hasRequest { noteWithoutRequest() }

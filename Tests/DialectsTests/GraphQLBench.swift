@@ -69,7 +69,7 @@ final class GraphQLBench {
                 return "end \(branch.rawValue)"
             case .send(let text), .sendBinary(let text): return String(decoding: text, as: UTF8.self)
             case .close(let code, let reason): return "close \(code) \(reason)"
-            case .logIn, .setReading, .updateEncoding, .yield: return "\(step)"
+            case .logIn, .setReading, .updateEncoding, .discardWill, .yield: return "\(step)"
             case .wake(let delay): return "wake after \(delay.components.seconds) s"
             }
         }

@@ -66,6 +66,55 @@ struct MQTTClosingTests {
         #expect(last.contains { if case .consumer(.close(_, keepsWill: false)) = $0.command { true } else { false } })
     }
 
+    /// A client of MQTT 5 with a will, whose next packets must wait for the answer to a SUBSCRIBE.
+    private func waitingWithWill() -> MQTTConversation {
+        let header: [UInt8] = [0x10, 21, 0, 4, 0x4D, 0x51, 0x54, 0x54, 5, 6, 0, 0, 0, 0, 1, 0x70]
+        let will: [UInt8] = [0, 0, 1, 0x77, 0, 1, 0x78]
+        let conversation = connected(with: header + will)
+        _ = conversation.steps(forBinary: [0x82, 7, 0, 1, 0, 0, 1, 0x61, 0])
+        return conversation
+    }
+
+    private func discardsWill(_ steps: [DialectStep]?) -> Bool {
+        (steps ?? []).contains { if case .discardWill = $0 { true } else { false } }
+    }
+
+    private static let endings: [([UInt8], Bool)] = [
+        ([0xE0, 0], true), ([0xE0, 2, 0, 0], true), ([0xE0, 1, 4], false), ([0xE0, 1, 4, 0xE0, 0], false),
+        // These are invalid: a flag, a property, an expiry that CONNECT did not allow, and a length.
+        ([0xE1, 0], false), ([0xE0, 3, 0, 1, 0x7F], false), ([0xE0, 7, 0, 5, 0x11, 0, 0, 0, 9], false),
+        ([0x30, 0xFF, 0xFF, 0xFF, 0xFF, 0xE0, 0], false),
+    ]
+
+    @Test("discards the will as soon as a normal DISCONNECT has arrived completely", arguments: endings)
+    func waitingDisconnect(ending: [UInt8], isDiscarded: Bool) {
+        let conversation = waitingWithWill()
+        // The payload of this PUBLISH looks like a DISCONNECT.
+        let publish: [UInt8] = [0x30, 6, 0, 1, 0x61, 0, 0xE0, 0]
+        let bytes: [UInt8] = publish + ending
+        var positions: [Int] = []
+        for (index, byte) in bytes.enumerated() where discardsWill(conversation.steps(forBinary: [byte])) {
+            positions.append(index)
+        }
+        let expected: [Int] = isDiscarded ? [bytes.count - 1] : []
+        #expect(positions == expected)
+    }
+
+    @Test("searches a long backlog for DISCONNECT in steps, while it decodes the first packets")
+    func distantDisconnect() {
+        let conversation = waitingWithWill()
+        let ping: [UInt8] = [0xC0, 0]
+        let subscribe: [UInt8] = [0x82, 7, 0, 2, 0, 0, 1, 0x62, 0]
+        var bytes: [UInt8] = ping + subscribe
+        for _ in 0..<40_000 { bytes += ping }
+        bytes += [0xE0, 0]
+        #expect(!discardsWill(conversation.steps(forBinary: bytes)))
+        let reply = Reply.subscribed(filter("a"), cursors: [], recovered: true, missed: 0)
+        let reference = RequestReference(id: nil, method: "subscribe", batch: 0)
+        #expect(!discardsWill(conversation.steps(for: reply, to: reference)))
+        #expect(discardsWill(conversation.stepsAfterYield()))
+    }
+
     @Test("counts the memory of QoS 2 messages that await PUBREL")
     func countsExchanges() {
         let conversation = connected()

@@ -40,6 +40,8 @@ package final class MQTTConversation: Dialect {
     private var isReading = true
     /// Whether the buffered packets are waiting for ``stepsAfterYield()``.
     private var isYielding = false
+    /// Whether the session has a will, and the end of the client's packets has not been found yet.
+    private var searchesForDisconnect = false
     private var session: MQTTSession?
 
     private enum Stage {
@@ -229,7 +231,10 @@ package final class MQTTConversation: Dialect {
             let isViolation = [nil, .malformedPacket, .protocolError].contains(error.reason)
             return turn.steps + [.close(code: isViolation ? 1002 : 1008, reason: error.sentence)]
         }
-        if case .connected = stage { session?.saveIfNeeded(&turn) }
+        if case .connected = stage {
+            session?.saveIfNeeded(&turn)
+            discardWillIfWithdrawn(&turn)
+        }
         let needsTurn = isTurnOver && decoder.backlog > 0 && acceptsPackets
         if needsTurn { isYielding = true }
         if isReading != (decoder.backlog <= Self.pauseThreshold || acceptsPackets) {
@@ -238,6 +243,23 @@ package final class MQTTConversation: Dialect {
         }
         return needsTurn ? turn.steps + [.yield] : turn.steps
     }
+
+    /// Discards the will if a DISCONNECT waits behind other packets. The connection could fail or be taken over before
+    /// these are handled, and the node would then publish the will of a client that has left properly.
+    private func discardWillIfWithdrawn(_ turn: inout MQTTTurn) {
+        guard searchesForDisconnect else { return }
+        do throws(MQTTFailure) {
+            let packet: MQTTPacket? = try decoder.findDisconnect(within: Self.packetsPerTurn)
+            guard case .disconnect(let keepsWill, let seconds)? = packet else { return }
+            if !keepsWill, allowsExpiry(seconds) { turn.perform(.discardWill) }
+        } catch {
+            // The error closes the connection after the packets before it have been handled.
+        }
+        searchesForDisconnect = false
+    }
+
+    /// Whether a DISCONNECT may set this Session Expiry Interval, in seconds.
+    private func allowsExpiry(_ seconds: UInt32?) -> Bool { seconds ?? 0 == 0 || session?.isLasting == true }
 
     private var acceptsPackets: Bool {
         switch stage {
@@ -261,7 +283,7 @@ package final class MQTTConversation: Dialect {
             turn.perform(.updateEncoding)
             try handshake.authenticate(&turn)
         case .disconnect(let keepsWill, let seconds):
-            guard seconds ?? 0 == 0 || session?.isLasting == true else {
+            guard allowsExpiry(seconds) else {
                 throw .violation("DISCONNECT can set a session expiry only if CONNECT did")
             }
             let expiry = seconds.map { min(.seconds($0), node.mqtt.sessionExpiry) }
@@ -278,6 +300,7 @@ package final class MQTTConversation: Dialect {
         guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(node)))
         else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
         stage = .connected
+        searchesForDisconnect = handshake.connect.will != nil
         // Enforce the keep-alive that the client sent in CONNECT. The node may have asked for a shorter one with the
         // property Server Keep Alive, but some clients ignore that property.
         keepAlive = MQTTKeepAlive(seconds: handshake.connect.keepAlive)

@@ -480,6 +480,7 @@ class DuplexConnection: ClientConnection, ScheduledInput {
             if isReading { input.endPause(for: .dialect) } else { input.pause(for: .dialect) }
             setReading(mayRead)
         case .updateEncoding: form = loop.encoder.index(of: form, with: dialect.encoding)
+        case .discardWill: loop.discardWill(of: connection)
         case .wake(let delay): loop.dialectTimers.wake(connection, after: delay)
         case .yield:
             submit(&requests, mayPostpone: true)

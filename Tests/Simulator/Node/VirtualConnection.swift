@@ -127,6 +127,7 @@ final class VirtualConnection {
                 perform([.request(Request(reference: reference, command: .authenticate(token: password)))])
             case .setReading: break  // A real node also gets input that it has read before the pause.
             case .updateEncoding: break  // The encoding is looked up for each event.
+            case .discardWill: loop?.discardWill(of: id)
             case .yield: perform(conversation.stepsAfterYield())
             case .wake(let delay):
                 timerNumber += 1

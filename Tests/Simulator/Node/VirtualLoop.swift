@@ -151,6 +151,8 @@ final class VirtualLoop {
         afterEffects { $0.shard.replicated(through: sequence, into: &$0.effects) }
     }
 
+    func discardWill(of connection: ConnectionID) { shard.discardWill(of: connection) }
+
     func congested(_ connection: ConnectionID) { afterEffects { $0.shard.congested(connection, into: &$0.effects) } }
 
     func drained(_ connection: ConnectionID) {

@@ -5,6 +5,8 @@ package struct MQTTDecoder {
     private var buffer: [UInt8] = []
     /// Where the next packet begins in `buffer`.
     private var start = 0
+    /// How many bytes of the backlog ``findDisconnect(within:)`` has passed over. It covers whole packets.
+    private var searchedBytes = 0
     /// The version that the client named in CONNECT; nil until then.
     package private(set) var version: MQTTVersion?
     /// Whether the client is a mosquitto bridge. Before MQTT 5, a bridge adds 0x80 to its protocol level.
@@ -22,7 +24,7 @@ package struct MQTTDecoder {
     }
 
     /// Frees the bytes that are not decoded yet. The stream cannot continue afterwards.
-    mutating func discardBacklog() { (buffer, start) = ([], 0) }
+    mutating func discardBacklog() { (buffer, start, searchedBytes) = ([], 0, 0) }
 
     /// Returns the next packet; nil if it has not arrived completely.
     package mutating func next() throws(MQTTFailure) -> MQTTPacket? {
@@ -49,20 +51,47 @@ package struct MQTTDecoder {
         return try nextBody() != nil
     }
 
+    /// Searches the backlog for a DISCONNECT, without decoding the packets before it. Each call continues where the
+    /// previous one stopped, and passes over at most `packets` packets.
+    ///
+    /// - Returns: the DISCONNECT, which stays in the backlog; nil if none has been found yet.
+    /// - Throws: the error that ``next()`` will throw when it gets that far.
+    mutating func findDisconnect(within packets: Int) throws(MQTTFailure) -> MQTTPacket? {
+        guard let version else { return nil }
+        for _ in 0..<packets {
+            let position = start + searchedBytes
+            guard position < buffer.count, let body = try body(at: position) else { return nil }
+            if buffer[position] >> 4 == MQTTPacket.Kind.disconnect.rawValue {
+                var reader = MQTTFieldReader(body)
+                let packet = try reader.packet(.disconnect, firstByte: buffer[position], version)
+                try reader.requireEnd()
+                return packet
+            }
+            searchedBytes = body.endIndex - start
+        }
+        return nil
+    }
+
     private mutating func nextBody() throws(MQTTFailure) -> MQTTFieldReader? {
-        var reader = MQTTFieldReader(buffer[(start + 1)...])
+        guard let body = try body(at: start) else { return nil }
+        searchedBytes = max(0, searchedBytes - (body.endIndex - start))
+        start = body.endIndex
+        // Free the memory of the decoded packets, so that an idle connection keeps no buffer.
+        if backlog <= buffer.capacity / 4 { (buffer, start) = (backlog == 0 ? [] : Array(buffer[start...]), 0) }
+        return MQTTFieldReader(body)
+    }
+
+    /// The body of the packet that begins at an index of `buffer`; nil if the packet has not arrived completely.
+    private func body(at position: Int) throws(MQTTFailure) -> ArraySlice<UInt8>? {
+        var reader = MQTTFieldReader(buffer[(position + 1)...])
         guard reader.rest.count >= 4 || reader.rest.contains(where: { $0 < 0x80 }) else { return nil }
         let length: Int
         do { length = Int(try reader.varint()) } catch { throw .silent(error.sentence) }
-        let size = reader.rest.startIndex - start + length
+        let size = reader.rest.startIndex - position + length
         guard size <= packetLimit else {
             throw MQTTFailure(.packetTooLarge, "the packet has \(size) bytes; it may have at most \(packetLimit)")
         }
-        guard size <= backlog else { return nil }
-        start += size
-        // Free the memory of the decoded packets, so that an idle connection keeps no buffer.
-        if backlog <= buffer.capacity / 4 { (buffer, start) = (backlog == 0 ? [] : Array(buffer[start...]), 0) }
-        return MQTTFieldReader(reader.rest.prefix(length))
+        return length <= reader.rest.count ? reader.rest.prefix(length) : nil
     }
 
     private mutating func readVersion(from body: inout MQTTFieldReader) throws(MQTTFailure) -> MQTTVersion {
