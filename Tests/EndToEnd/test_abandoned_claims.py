@@ -12,9 +12,9 @@ from wire import Wire
 TOPICS = [f"large/{number:0>249}" for number in range(3_600)]
 
 
-def opens(client, name):
+def opens(client, name, **attributes):
     try:
-        return client.ask("open-consumer", consumer=name)
+        return client.ask("open-consumer", consumer=name, **attributes)
     except Refused:
         return None
 

@@ -13,6 +13,7 @@ import pytest
 from bystanders import MEBIBYTE, memory
 from cluster import Cluster, alive, eventually
 from live import Gone, Refused, live
+from test_abandoned_claims import opens
 from test_cluster import subscribe_when_known
 from test_costly_requests import made_up_cursor
 from test_sql import ask
@@ -380,3 +381,22 @@ def asked(node, path):
         return node.call("GET", path)
     except OSError:
         return None
+
+
+@pytest.mark.parametrize("fault", ["full", "slow 600000"])
+def test_a_node_that_cannot_write_hands_over_a_consumer_without_its_withdrawn_will(troubled, topic, fault):
+    cluster, disk = troubled
+    a, b, _ = cluster
+    with live(a) as old, live(b) as new:
+        old.create(topic)
+        eventually("the consumer opens", lambda: opens(old, "till", will={"topicName": topic, "message": "will"}))
+        cluster.await_equal_vectors()
+        disk.set_fault(fault)
+        writer = Writer(a, topic)
+        eventually("the node cannot write", lambda: writer.publish() and a.metric("roost_accepting") == 0)
+        old.ask("close-consumer")
+        assert eventually("the consumer moves", lambda: opens(new, "till"))["resumed"]
+        disk.set_fault("ok")
+        eventually("the node accepts messages again", lambda: writer.publish() is None)
+        cluster.await_equal_vectors()
+        assert "will" not in [message["data"] for message in new.history(topic)]

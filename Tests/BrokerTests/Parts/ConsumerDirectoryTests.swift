@@ -97,6 +97,9 @@ private final class Directories {
         run(on: sender) { $0.inquiryLost(key, number: inquiry.number, to: peer, &$1) }
     }
 
+    /// Drops all delayed messages without telling their senders.
+    func dropDelayed() { delayed = [] }
+
     /// Delivers messages and closes evicted consumers until nothing is left to do.
     func finish() {
         while !delayed.isEmpty || !evicted.isEmpty {
@@ -310,13 +313,17 @@ struct ConsumerDirectoryTests {
     }
 
     /// Node 1 holds the consumer, and node 2 wants it. The inquiry to one node is lost, and the other is delivered.
-    private func takeover(losingInquiryTo node: UInt64) throws -> Directories {
+    private func takeover(
+        losingInquiryTo node: UInt64, of consumer: ConsumerKey = key, resumes: Bool = true
+    ) throws -> Directories {
         let cluster = Directories(nodes: 3)
+        cluster.consumer = consumer
+        if case .group = consumer { cluster.run(on: 1) { $0.setUsers(["alice"], of: consumer, &$1) } }
         cluster.open(1)
         cluster.replicate(from: 1, to: 2)
         cluster.close(1, progress: 7)
         cluster.delaysMessages = true
-        cluster.open(2, on: 2)
+        cluster.open(2, on: 2, resumes: resumes)
         try cluster.loseInquiry(to: node)
         cluster.finish()
         return cluster
@@ -331,11 +338,53 @@ struct ConsumerDirectoryTests {
         #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 resumes [7]", "stored"])
     }
 
-    @Test("stops waiting for the holder's node after 3 s")
-    func silentHolder() throws {
+    @Test("refuses to resume a consumer while its holder's node is reachable but does not answer")
+    func busyHolder() throws {
         let cluster = try takeover(losingInquiryTo: 1)
         cluster.time = .seconds(3)
+        #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == [])
+        cluster.time = .seconds(5)
+        #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 refused"])
+        cluster.finish()
+        cluster.delaysMessages = false
+        #expect(cluster.open(3, on: 2) == ["3 resumes [7]", "stored"])
+    }
+
+    @Test("stops waiting for the holder after 3 s if the client resets the consumer, or if it is a group")
+    func dispensableHolder() throws {
+        let reset = try takeover(losingInquiryTo: 1, resumes: false)
+        reset.time = .seconds(3)
+        #expect(reset.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 starts", "stored"])
+        let group = ConsumerKey.group(.everything, name: [1])
+        let shared = try takeover(losingInquiryTo: 1, of: group)
+        shared.time = .seconds(3)
+        #expect(shared.run(on: 2) { $0.retryClaim(group, &$1) } == ["2 resumes []", "stored"])
+    }
+
+    @Test("resumes a consumer from its last save as soon as its holder's node is unreachable")
+    func unreachableHolder() throws {
+        let cluster = try takeover(losingInquiryTo: 1)
+        let runs: [Origin] = [TestLedger.origin(1), TestLedger.origin(3)]
+        var peers = Peers()
+        _ = peers.update(LivingPeers(runs: runs, unreachable: [runs[0].node]), at: Turn().now)
+        cluster.run(on: 2) { $0.peersChanged(peers, &$1) }
         #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 resumes []", "stored"])
+    }
+
+    @Test("asks the holder's node again after a second, because its answer may be lost")
+    func lostAnswer() {
+        let cluster = Directories(nodes: 3)
+        cluster.open(1)
+        cluster.replicate(from: 1, to: 2)
+        cluster.open(2, on: 2)
+        cluster.delaysMessages = true
+        cluster.close(1, progress: 7)
+        cluster.dropDelayed()
+        cluster.delaysMessages = false
+        cluster.time = .milliseconds(750)
+        #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == [])
+        cluster.time = .seconds(1)
+        #expect(cluster.run(on: 2) { $0.retryClaim(key, &$1) } == ["2 resumes [7]", "stored"])
     }
 
     @Test("lets no claim that has already lost defeat a later one", arguments: [0, 50])

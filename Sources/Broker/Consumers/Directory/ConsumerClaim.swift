@@ -15,13 +15,16 @@ struct ConsumerClaim {
     static let retry: Duration = .milliseconds(250)
     /// How long this node waits for an answer from a node that seems to be reachable.
     private static let reachableNodeTimeout: Duration = .seconds(3)
-    /// How long this node waits for a majority of the nodes to answer. After that, the claim fails.
+    /// How long this node waits for a majority of the nodes, and for the holder's node. After that, the claim fails.
     private static let timeout: Duration = .seconds(5)
+    /// How often the holder's node is asked again until it answers. Nobody reports the loss of an answer.
+    private static let reminderInterval: Duration = .seconds(1)
 
     /// The request to open the consumer. It is nil if this node wants to clean up the consumer instead of opening it.
     let request: DirectoryMessage.OpenRequest?
     let inquiry: ConsumerMessage.Inquiry
     private let startTime: MonotonicTime
+    private var nextReminder: MonotonicTime
     private var awaited: Set<Origin> = []
     /// The nodes whose inquiry was lost since the last call of ``ask(_:about:_:)``, which asks them again.
     private var lost: Set<Origin> = []
@@ -37,6 +40,7 @@ struct ConsumerClaim {
             origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : clock.next(at: turn.now.wall),
             rights: wireVersion >= WireVersions.consumerRights ? request?.rights : nil)
         startTime = turn.now.monotonic
+        nextReminder = startTime + Self.reminderInterval
     }
 
     /// Requests the consumer's record from each reachable node that has not been asked yet. Stops waiting for
@@ -49,6 +53,19 @@ struct ConsumerClaim {
             turn.send(.inquiry(key, inquiry, to: peer), toDirectoryOf: peer)
         }
         (awaited, lost) = (open, [])
+    }
+
+    /// Repeats the inquiry if the claim has lacked the holder's answer for a while.
+    ///
+    /// - Parameter local: this node's copy of the consumer's record.
+    mutating func remindHolder(local: ConsumerRecord?, _ turn: inout Turn) {
+        guard turn.now.monotonic >= nextReminder else { return }
+        var complete = self
+        complete.add(local, from: inquiry.origin)
+        guard complete.lacksHolder, let record = complete.newest else { return }
+        let holder: Origin = record.version.writer
+        nextReminder = turn.now.monotonic + Self.reminderInterval
+        if awaited.contains(holder) { turn.send(.inquiry(record.key, inquiry, to: holder), toDirectoryOf: holder) }
     }
 
     mutating func add(_ record: ConsumerRecord?, from origin: Origin) {
@@ -69,6 +86,19 @@ struct ConsumerClaim {
         let lacksWriter: Bool =
             newest.map { ($0.status == .held || $0.will != nil) && lost.contains($0.version.writer) } ?? false
         return (!awaited.isEmpty || lacksWriter) && now < startTime + Self.reachableNodeTimeout
+    }
+
+    /// Whether a reachable node holds the consumer and has not answered, although the client needs that answer.
+    ///
+    /// The consumer must not be opened then. Its old connection could keep saving, so two connections would continue
+    /// from the same state and give different messages the same id. The old client may also have withdrawn its will.
+    ///
+    /// A client that resets a consumer without a will uses nothing of the old record, so it need not wait. Neither does
+    /// a group, because two dispatchers only deliver some messages twice.
+    var lacksHolder: Bool {
+        guard let request, let newest, newest.status == .held, !newest.key.isGroup else { return false }
+        let holder: Origin = newest.version.writer
+        return (request.resumes || newest.will != nil) && (awaited.contains(holder) || lost.contains(holder))
     }
 
     func hasMajority(of members: Int) -> Bool { answered.count > members / 2 }

@@ -25,6 +25,8 @@ package struct ConsumerDirectory {
     /// rejected at once.
     private static let inquiryLimit = 64
     private static let contention = "another connection is opening the same consumer"
+    private static let minority = "this node cannot reach a majority of the cluster: try another"
+    private static let busyHolder = "the consumer is open on another node, which is too busy to answer: try again"
 
     private let settings: ShardSettings
     private let ledger: any Ledger
@@ -366,6 +368,8 @@ package struct ConsumerDirectory {
     }
 
     package mutating func retryClaim(_ key: ConsumerKey, _ turn: inout Turn) {
+        let local: ConsumerRecord? = table[key]
+        claims[key]?.remindHolder(local: local, &turn)
         claims[key]?.ask(peers, about: key, &turn)
         proceed(key, &turn)
         if claims[key] != nil { turn.schedule(.directory(.claim(key)), at: turn.now.monotonic + ConsumerClaim.retry) }
@@ -442,9 +446,10 @@ package struct ConsumerDirectory {
         // Loading or saving the consumer's position needs a majority of the nodes. A consumer that does neither can be
         // opened even on the minority side of a network partition.
         let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
-        guard hasMajority || !needsMajority else {
+        let lacksMajority = needsMajority && !hasMajority
+        guard !lacksMajority, !claim.lacksHolder else {
             guard claim.isOverdue(at: turn.now.monotonic) else { return }
-            return abandonClaim(key, because: "this node cannot reach a majority of the cluster: try another", &turn)
+            return abandonClaim(key, because: lacksMajority ? Self.minority : Self.busyHolder, &turn)
         }
         endClaim(key, &turn)
         if let request = claim.request {
