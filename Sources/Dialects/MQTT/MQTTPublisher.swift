@@ -82,7 +82,7 @@ struct MQTTPublisher {
         if packet.qos == .exactlyOnce {
             let capacity = saves == nil ? Int(UInt16.max) : MQTTExchanges.storedLimit
             let limit = turn.encoder.version == .v5 ? Self.receiveMaximum : capacity
-            messageID = try exchanges.register(packet.id, limit: limit)
+            messageID = try exchanges.register(packet.id, isResent: packet.isDuplicate, limit: limit)
             let repeated = messageID == nil ? turn.encoder.acknowledgement(.pubrec, id: packet.id) : nil
             answers.append(Answer(kind: .pubrec, id: packet.id, packet: repeated))
             if messageID == nil { return sendAnswers(&turn) }

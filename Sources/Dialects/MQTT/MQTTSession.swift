@@ -18,8 +18,11 @@ struct MQTTSession {
         _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
         isLasting = handshake.expiry > .zero
-        var exchanges = MQTTExchanges(prefix: unguessableID(for: handshake.connectionName))
-        do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
+        let name: String = handshake.connectionName
+        var exchanges = MQTTExchanges(prefix: unguessableID(for: name))
+        do throws(FormatError) {
+            if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state, connectionName: name) }
+        } catch {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting)
