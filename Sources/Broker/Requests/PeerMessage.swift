@@ -94,8 +94,8 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// Whether a client that opens a consumer waits for this message. It gets extra room in the queue for a peer. If
-    /// the peer cannot write, it overtakes messages of other kinds.
+    /// Whether a client that opens a consumer waits for this message. It gets extra room in the queue for a peer, and
+    /// overtakes messages of other kinds.
     package var isHandover: Bool {
         switch self {
         case .consumer(.inquiry), .consumer(.answer), .consumer(.denied): true

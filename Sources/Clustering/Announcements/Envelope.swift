@@ -18,8 +18,8 @@ package struct Envelope: Equatable, Sendable {
     /// Whether the message may use the extra queue space that is kept for revoking rights. See
     /// ``ReplicationSettings/reservedPeerMessageBytes``.
     package let mayUseReserve: Bool
-    /// Whether the message helps to move a consumer between nodes. It may then use half of the reserve. If the receiver
-    /// cannot write to its disk, and so grants no credit, the message skips the queue.
+    /// Whether the message helps to move a consumer between nodes. It may then use half of the reserve, and
+    /// overtakes messages of other kinds. If the receiver grants no credit because it cannot write, it skips the queue.
     package let isHandover: Bool
     /// Whether the message stays queued while the receiver is considered dead.
     package let outlastsOutage: Bool

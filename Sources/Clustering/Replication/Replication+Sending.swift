@@ -164,6 +164,7 @@ extension Replication {
     /// Sends a message from an event loop of this node to an event loop of a peer.
     ///
     /// Messages arrive in order and exactly once, as long as both processes are running and consider each other alive.
+    /// Messages with ``Envelope/isHandover`` keep their order only among themselves.
     ///
     /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
     /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or

@@ -125,7 +125,7 @@ struct PeerMessageTests {
         #expect(bench.right.peerMessages.last == "stop")
     }
 
-    @Test("can use half of the reserve to hand over a consumer, and stay in order")
+    @Test("can use half of the reserve to hand over a consumer, and then overtake the flood")
     func handoverReserve() {
         var settings = ReplicationSettings()
         settings.windowBytes = 2 * LaneFrame.targetBytes
@@ -143,8 +143,25 @@ struct PeerMessageTests {
         for message in messages { bench.left.act { $0.route(message, in: &$1) } }
         #expect(bench.left.lost.last?.bytes == Array("b".utf8))
         bench.runUntilIdle()
-        let last: [String] = Array(bench.right.peerMessages.suffix(2))
-        #expect(last == ["move", "stop"])
+        let last: [String] = bench.right.peerMessages.suffix(3).map { String($0.prefix(4)) }
+        #expect(last == ["move", "xxxx", "stop"])
+    }
+
+    @Test("are not held back for long by a flood of handovers")
+    func handoverFlood() {
+        var settings = ReplicationSettings()
+        settings.windowBytes = 2 * LaneFrame.targetBytes
+        var bench = bench(settings)
+        let right = bench.right.id
+        let large = [UInt8](repeating: 0x78, count: LaneFrame.targetBytes)
+        let flood = Envelope(to: right, loop: 0, from: 0, isHandover: true, large)
+        for _ in 0..<20 { bench.left.act { $0.route(flood, in: &$1) } }
+        let request = envelope("request", to: right)
+        bench.left.act { $0.route(request, in: &$1) }
+        bench.runUntilIdle()
+        let position: Int = bench.right.peerMessages.firstIndex(of: "request") ?? .max
+        #expect(position <= 4)
+        #expect(bench.right.peerMessages.count == 21)
     }
 
     @Test("are dropped if an earlier message of their series was returned")
