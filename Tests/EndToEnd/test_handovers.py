@@ -4,7 +4,7 @@ import pytest
 
 from cluster import Cluster, eventually
 from live import live
-from mqtt import DISCONNECT, LASTING, Client, Will, packet
+from mqtt import DISCONNECT, LASTING, PUBCOMP, PUBREC, PUBREL, Client, Will, acknowledgement, packet
 from node_threads import frozen, loop_threads
 
 SESSION = {"clean": False, "properties": LASTING}
@@ -68,3 +68,25 @@ def test_a_disconnect_behind_an_unanswered_packet_withdraws_the_will(trio):
     trio.await_members(3)
     connect(trio[0], "till", **SESSION).disconnect()
     assert stored(trio, "wills") == []
+
+
+def test_a_resumed_session_can_move_with_the_most_unreleased_messages(trio):
+    """A resumed session numbers its messages with large serials, which must still fit into its stored state."""
+    first = connect(trio[0], "till", version=4, clean=False)
+    assert first.publish("orders", b"1", qos=2) == 0
+    first.disconnect()
+    second = connect(trio[1], "till", version=4, clean=False)
+    ids = range(1, 4_097)
+    for start in range(0, len(ids), 256):
+        batch = ids[start : start + 256]
+        second.send(*(second.packets.publish("orders", b"1", 2, id=id) for id in batch))
+        assert [int.from_bytes(second.expect(PUBREC)) for _ in batch] == list(batch)
+    second.disconnect()
+    third = connect(trio[2], "till", version=4, clean=False)
+    for id in (ids[0], ids[-1]):
+        third.send(third.packets.publish("orders", b"1", 2, id=id))
+        third.expect(PUBREC)
+        third.send(acknowledgement(PUBREL, id))
+        third.expect(PUBCOMP)
+    third.disconnect()
+    assert stored(trio, "orders") == [1] * (1 + len(ids))
