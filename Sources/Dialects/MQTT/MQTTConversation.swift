@@ -40,7 +40,7 @@ package final class MQTTConversation: Dialect {
     private var isReading = true
     /// Whether the buffered packets are waiting for ``stepsAfterYield()``.
     private var isYielding = false
-    /// Whether the session has a will, and the end of the client's packets has not been found yet.
+    /// Whether the session has a will, and the search of the backlog has found neither a DISCONNECT nor an error.
     private var searchesForDisconnect = false
     private var session: MQTTSession?
 

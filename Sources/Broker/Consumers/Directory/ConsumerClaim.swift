@@ -91,7 +91,7 @@ struct ConsumerClaim {
     /// Whether a reachable node holds the consumer and has not answered, although the client needs that answer.
     ///
     /// The consumer must not be opened then. Its old connection could keep saving, so two connections would continue
-    /// from the same state and give different messages the same id. The old client may also have withdrawn its will.
+    /// from the same state. The old client may also have withdrawn its will.
     ///
     /// A client that resets a consumer without a will uses nothing of the old record, so it need not wait. Neither does
     /// a group, because two dispatchers only deliver some messages twice.
