@@ -404,6 +404,43 @@ struct ConsumerDirectoryTests {
         #expect(cluster.holders == [1])
     }
 
+    /// Node 2 starts a claim, whose inquiries are delayed. Node 1 then opens the consumer without node 2's answer.
+    private func openAheadOfDelayedClaim() -> Directories {
+        let cluster = Directories(nodes: 3)
+        cluster.delaysMessages = true
+        cluster.open(2, on: 2)
+        cluster.time = .seconds(1)
+        cluster.open(1, on: 1)
+        cluster.deliver(from: 1, to: 3)
+        cluster.deliver(from: 3, to: 1)
+        cluster.time = .seconds(4)
+        cluster.run(on: 1) { $0.retryClaim(key, &$1) }
+        #expect(cluster.holders == [1])
+        return cluster
+    }
+
+    @Test("keeps a holder when the inquiry of an earlier claim arrives late")
+    func inquiryAfterOpening() {
+        let cluster = openAheadOfDelayedClaim()
+        cluster.deliver(from: 2, to: 1)
+        cluster.finish()
+        #expect(cluster.holders == [1])
+        cluster.open(3, on: 2)
+        cluster.finish()
+        #expect(cluster.holders == [3])
+    }
+
+    @Test("lets a node whose clock is behind take a consumer over after 30 s", arguments: [(29, 1), (30, 3)])
+    func clockBehind(seconds: Int, holder: Int) {
+        let cluster = openAheadOfDelayedClaim()
+        cluster.dropDelayed()
+        cluster.time += .seconds(seconds)
+        cluster.clockOffsets[2] = .seconds(-3_600)
+        cluster.open(3, on: 2)
+        cluster.finish()
+        #expect(cluster.holders == [ConsumerID(holder)])
+    }
+
     @Test("leaves exactly one holder after concurrent claims, however the messages are delayed", arguments: [0, 60])
     func concurrentClaims(expirySeconds: Int) {
         for seed: UInt64 in 1...300 {

@@ -24,6 +24,9 @@ package struct ConsumerDirectory {
     /// The maximum number of waiting inquiries (questions from other nodes) about one consumer. Further inquiries are
     /// rejected at once.
     private static let inquiryLimit = 64
+    /// For how long after opening a consumer this node refuses claims with an earlier time. Without a limit, a node
+    /// whose ``ClaimClock`` is far behind could not take the consumer over.
+    private static let lateClaimPeriod: Duration = .seconds(30)
     private static let contention = "another connection is opening the same consumer"
     private static let minority = "this node cannot reach a majority of the cluster: try another"
     private static let busyHolder = "the consumer is open on another node, which is too busy to answer: try again"
@@ -64,20 +67,31 @@ package struct ConsumerDirectory {
         private let id: ConsumerID
         private let loop: Int32
         let isAdmin: Bool
+        /// The time of the claim that opened the consumer, according to the ``ClaimClock``.
+        private let claimTime: WallTime
         /// The consumer's latest record. If the consumer has neither an expiry time nor a will, nothing needs to
         /// outlive its connection. Its record then has the status `ended` even while the client is connected.
         var record: ConsumerRecord
 
-        init(address: ConsumerAddress, isAdmin: Bool, record: ConsumerRecord) {
+        init(address: ConsumerAddress, isAdmin: Bool, claimTime: WallTime, record: ConsumerRecord) {
             id = address.id
             loop = Int32(clamping: address.loop)
             self.isAdmin = isAdmin
+            self.claimTime = claimTime
             self.record = record
         }
 
         /// A holder is on the node that wrote its record. The origin is stored only once, because every MQTT connection
         /// has a holder.
         var address: ConsumerAddress { ConsumerAddress(origin: record.version.writer, loop: Int(loop), id: id) }
+
+        /// Whether the inquiry must be refused, because its claim began before this holder's. Typically, the client has
+        /// given up on that claim and reconnected here.
+        func refuses(_ inquiry: ConsumerMessage.Inquiry, at now: WallTime) -> Bool {
+            guard let opensAt = inquiry.opensAt, opensAt < claimTime else { return false }
+            // Setting the wall clock back must not prolong the period.
+            return record.since <= now && now < record.since + ConsumerDirectory.lateClaimPeriod
+        }
     }
 
     /// - Parameter hasMemory: returns whether the node can spare this many bytes.
@@ -386,7 +400,8 @@ package struct ConsumerDirectory {
         // this node, or if the consumer's record was written by a third process that is still running.
         let writer: Origin = table[key]?.version.writer ?? inquiry.origin
         let isCaredFor = holders[key] != nil || (writer != inquiry.origin && peers.runs.contains(writer))
-        if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
+        let isLate: Bool = holders[key]?.refuses(inquiry, at: turn.now.wall) == true
+        if isLate || claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
         {
             return answer(inquiry, about: key, isTaken: true, &turn)
@@ -457,7 +472,7 @@ package struct ConsumerDirectory {
                 return redirect(key, request, &turn)
             }
             do throws(Refusal) {
-                try grant(key, request, after: claim.newest, awaitsReplicas: hasMajority, &turn)
+                try grant(key, request, after: claim, awaitsReplicas: hasMajority, &turn)
             } catch {
                 turn.send(.saved(request.address.id, error), to: request.address)
             }
@@ -469,10 +484,10 @@ package struct ConsumerDirectory {
     }
 
     private mutating func grant(
-        _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, after newest: ConsumerRecord?,
-        awaitsReplicas: Bool, _ turn: inout Turn
+        _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, after claim: ConsumerClaim, awaitsReplicas: Bool,
+        _ turn: inout Turn
     ) throws(Refusal) {
-        let (now, address) = (turn.now.wall, request.address)
+        let (now, address, newest) = (turn.now.wall, request.address, claim.newest)
         let size = request.resumes ? (newest?.snapshot.progress.count ?? 0) : 0
         if size > ConsumerLimits.smallBytes, !hasMemory(size) { throw Refusal.shortOfMemory }
         var previous = newest
@@ -488,7 +503,8 @@ package struct ConsumerDirectory {
             status: request.expiry > .zero || request.will != nil ? .held : .ended, since: now, expiry: request.expiry,
             will: request.will, rights: request.rights)
         if request.expiry > .zero, let previous { record.snapshot = previous.snapshot }
-        var holder = Holder(address: address, isAdmin: request.isAdmin, record: record)
+        var holder = Holder(
+            address: address, isAdmin: request.isAdmin, claimTime: claim.inquiry.opensAt ?? now, record: record)
         let sequence = record.status == .held || (newest?.status ?? .ended) != .ended ? try store(&holder) : nil
         holders[key] = holder
         if request.expiry == .zero, let previous { formerExpiries[key] = previous.expiry }
