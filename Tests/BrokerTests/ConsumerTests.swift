@@ -298,8 +298,8 @@ struct ConsumerTests {
             if hasWill { options.will = LastWill(will, delay: .seconds(60)) }
             bench.send(.consumer(.open(options)), from: client)
             bench.runUntilIdle()
-            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
-            bench.runUntilIdle()
+            bench.wait(.milliseconds(100))  // A holder with a will keeps its consumer for this long.
+            bench.replicateAll()
             return bench.lines(client).contains { $0.hasPrefix("refused") }
         }
         #expect(refusals == [false, true, false])
@@ -395,5 +395,48 @@ struct ConsumerTests {
         _ = bench.announced(echoing: announcementsHaveArrived)
         bench.wait(.seconds(10))
         #expect(bench.announced(echoing: false).count { $0.hasPrefix("set") } == 1)
+    }
+}
+
+@Suite("A consumer with a will that another connection opens")
+struct TakeoverGraceTests {
+    private let bench = Bench.withConsumers()
+    private let carol = Principal(user: "carol", roles: ["user"])
+    private let old: ConnectionID
+
+    init() {
+        bench.create("will")
+        old = bench.openConsumer(0, as: carol, will: "will")
+        _ = bench.lines(old)
+    }
+
+    private var willCount: Int { bench.ledger.records.count { $0.record.message?.topic == topic("will") } }
+
+    private func wait(milliseconds: Int) {
+        bench.wait(.milliseconds(milliseconds))
+        bench.replicateAll()
+    }
+
+    @Test("moves at once and without the will if the old connection's close arrives in time")
+    func overtakenClose() {
+        let new = bench.openConsumer(1, as: carol)
+        wait(milliseconds: 50)
+        bench.send(.consumer(.close(expiry: nil, keepsWill: false)), from: old)
+        bench.replicateAll()
+        #expect(bench.lines(new) == ["resumed"])
+        wait(milliseconds: 1_000)
+        #expect(willCount == 0)
+    }
+
+    @Test("moves after 100 ms and publishes the will, however often it is opened meanwhile")
+    func silentHolder() {
+        _ = bench.openConsumer(1, as: carol)
+        wait(milliseconds: 60)
+        let new = bench.openConsumer(2, as: carol)
+        #expect(bench.lines(old).isEmpty)
+        wait(milliseconds: 40)
+        #expect(bench.lines(old) == ["taken over"])
+        #expect(bench.lines(new) == ["resumed"])
+        #expect(willCount == 1)
     }
 }

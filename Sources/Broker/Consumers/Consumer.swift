@@ -32,9 +32,9 @@ package final class Consumer {
     var reader: ConsumerReader
     /// See ``ConsumerOptions/queuesUnacknowledged``.
     let queuesUnacknowledged: Bool
-    /// Whether the client has withdrawn its will message. If so, the will is never published, no matter how the
-    /// consumer is closed.
-    var isWillDiscarded = false
+    /// Whether the client has set a will message and has not withdrawn it. If not, no will is published, no matter how
+    /// the consumer is closed.
+    var hasWill: Bool
     /// Whether the consumer's connection is being closed for lack of memory. The consumer then ignores new messages, so
     /// its cursors must not move past them.
     var isOutOfMemory = false
@@ -43,6 +43,8 @@ package final class Consumer {
     let connection: ConnectionID?
     /// How many times in a row the client has changed its rights while it could not have joined a group.
     var excessRightsChanges: UInt8 = 0
+    /// Whether another connection waits for the consumer, and ``ConsumerLimits/takeoverGrace`` has begun.
+    var isInTakeoverGrace = false
     private var boxedWindow: Boxed<DeliveryWindow>
     var timeoutBarrier = TimeoutBarrier()
     /// Nil unless the consumer is durable.
@@ -66,6 +68,7 @@ package final class Consumer {
     ) {
         (self.key, self.address, connection) = (key, address, client?.connection)
         (queuesUnacknowledged, guaranteeHeader) = (options.queuesUnacknowledged, options.guaranteeHeader)
+        hasWill = options.will != nil
         reader = ConsumerReader(keepsCursors: options.expiry > .zero)
         boxedWindow = window ?? Boxed(DeliveryWindow(size: options.window, of: key))
         saves = options.expiry > .zero ? Boxed(ConsumerSaves(of: address.id)) : nil
@@ -169,6 +172,8 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     /// A group may send more messages to a member that has declined one.
     case throttle
     case ackTimeout
+    /// ``ConsumerLimits/takeoverGrace`` is over.
+    case takeover
     /// The consumer tries again to join the groups that were full.
     case rejoin
     /// A group checks again whether a member has room for the messages that are waiting.

@@ -91,6 +91,7 @@ final class ConsumerHandler {
         case .rejoin: sharing.rejoinGroups(consumer, &turn)
         case .poll: consumerSender.resumePolledTopics(of: consumer, &turn)
         case .ackTimeout: consumerSender.redeliverOverdue(consumer, &turn)
+        case .takeover: consumerLifecycle.handOver(consumer.id, &turn)
         case .save: startSave(of: consumer, &turn)
         case .encoding:
             if var encoder = consumer.saves?.value.encoder.take() { continueSave(of: consumer, with: &encoder, &turn) }
@@ -160,7 +161,7 @@ final class ConsumerHandler {
         case .saved(let id, let refusal):
             if let consumer = consumers[id] { consumerLifecycle.saved(consumer, refusal, &turn) }
         case .throttled(let id, let time): consumers[id]?.saves?.value.postponeNext(until: time)
-        case .evicted(let id): consumerLifecycle.handOver(id, &turn)
+        case .evicted(let id): consumerLifecycle.handOverSoon(id, &turn)
         }
         deliverDirectoryWrites(&turn)
     }

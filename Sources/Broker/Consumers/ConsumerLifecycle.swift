@@ -264,10 +264,11 @@ final class ConsumerLifecycle {
         if consumer.connection != nil, !consumer.isOutOfMemory { startPendingSubscriptions(consumer, &turn) }
         let release = FinalSaves.Release(
             key: consumer.key, address: consumer.address, expiry: expiry,
-            keepsWill: keepsWill && consumer.isOpen && !consumer.isWillDiscarded)
+            keepsWill: keepsWill && consumer.isOpen && consumer.hasWill)
         // Skip the final save if the client closes with an expiry of 0, because the directory deletes the state.
         if consumer.isOpen, consumer.isDurable, expiry != .zero {
             finalSaves.save(consumer, then: release, &turn)
+            if consumer.isInTakeoverGrace { finalSaves.prioritize(consumer.id) }
         } else {
             let deleted: ConsumerSnapshot? = deletedSnapshots.removeValue(forKey: consumer.id)
             let isOverloaded = refusal?.isBriefOverload == true || consumer.isOutOfMemory
@@ -284,7 +285,16 @@ final class ConsumerLifecycle {
         consumers.remove(consumer, reopenDispatcherAfter: context.settings.groups.retryDelay, &turn)
     }
 
-    /// Gives up a consumer that another connection wants. The consumer may be closing already.
+    /// Gives up a consumer that another connection wants. The consumer may be closing already. If it has a will, this
+    /// waits for ``ConsumerLimits/takeoverGrace``, so that the client can still withdraw the will.
+    func handOverSoon(_ id: ConsumerID, _ turn: inout Turn) {
+        guard let consumer = consumers[id], consumer.isOpen, consumer.hasWill else { return handOver(id, &turn) }
+        guard !consumer.isInTakeoverGrace else { return }
+        consumer.isInTakeoverGrace = true
+        turn.schedule(.consumer(id, .takeover), at: turn.now.monotonic + ConsumerLimits.takeoverGrace)
+    }
+
+    /// Gives up a consumer at once.
     func handOver(_ id: ConsumerID, _ turn: inout Turn) {
         if let consumer = consumers[id] { evict(consumer, &turn) }
         finalSaves.prioritize(id)

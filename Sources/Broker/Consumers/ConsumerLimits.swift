@@ -74,6 +74,11 @@ enum ConsumerLimits {
     /// does not deliver messages that were published in these sessions.
     static let sessions = 4
 
+    /// How long a connection with a will keeps its consumer after another connection has asked for it.
+    ///
+    /// A client often disconnects and reconnects without waiting for the close. The new connection can then overtake
+    /// the packet that withdraws the will.
+    static let takeoverGrace: Duration = .milliseconds(100)
     /// How long a consumer that has moved to this node waits for messages that have not been replicated here yet. After
     /// this time, the missing messages are reported as lost, and the consumer continues with other messages.
     static let replicationWait: Duration = .seconds(60)

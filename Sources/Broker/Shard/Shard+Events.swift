@@ -309,7 +309,7 @@ extension Shard {
     /// Call this as soon as the client asks to close the consumer without publishing the will. Do not wait until the
     /// node runs the client's request. Another connection could take over the consumer before then, and a takeover
     /// publishes the will.
-    package func discardWill(of connection: ConnectionID) { consumers[connection]?.isWillDiscarded = true }
+    package func discardWill(of connection: ConnectionID) { consumers[connection]?.hasWill = false }
 
     /// Prepares a connection to move to another node. From now on, its queue groups give new messages to other members.
     ///
