@@ -42,6 +42,8 @@ package struct ControlPlane {
         /// The bus (the TCP transport between nodes) has opened a session with a peer's process.
         case opened(NodeID, boot: Boot, version: UInt8)
         case frame([UInt8], from: NodeID, boot: Boot)
+        /// The bus has spent this time receiving frames from a peer.
+        case transferred(from: NodeID, for: Duration)
         case sequenced([Sequenced])
         case synced(through: UInt64)
         case chunk(JournalChunk, for: PeerReadPurpose)
@@ -106,6 +108,9 @@ package struct ControlPlane {
     /// See ``Replication/needsBackpressure``. It is `mutating` for the same reason as ``hasLanes()``.
     package mutating func needsBackpressure() -> Bool { replication.needsBackpressure }
 
+    /// See ``Replication/isNetworkSaturated``. It is `mutating` for the same reason as ``hasLanes()``.
+    package mutating func isNetworkSaturated() -> Bool { replication.isNetworkSaturated }
+
     /// See ``Replication/renewLease(from:at:)``.
     package mutating func renewLease(from start: MonotonicTime, at now: MonotonicTime) -> MonotonicTime {
         replication.renewLease(from: start, at: now)
@@ -143,6 +148,7 @@ package struct ControlPlane {
             replication.opened(node, boot: boot, version: version, in: &turn)
         case .frame(let frame, let node, let boot):
             replication.applyFrame(frame, from: node, boot: boot, in: &turn)
+        case .transferred(let node, let time): replication.transferred(from: node, for: time, in: &turn)
         case .sequenced(let batch):
             replication.sequenced(batch, in: &turn)
             for index in batch.indices where batch[index].record.isDeparture {

@@ -1,7 +1,8 @@
-"""A TCP proxy that can hold back the traffic that a node receives from its peers on the bus port."""
+"""A TCP proxy that can hold back or slow down the traffic that a node receives from its peers on the bus port."""
 
 import socket
 import threading
+import time
 
 
 class Relay:
@@ -14,6 +15,10 @@ class Relay:
         self._going = threading.Event()
         self._going.set()
         self._wires = []
+        # The speed limit for each connection's data from the connecting side; None for no limit.
+        self.bytes_per_second = None
+        # How many bytes the connecting side has sent under that limit.
+        self.limited_bytes = 0
         threading.Thread(target=self._accept, daemon=True).start()
 
     def hold(self):
@@ -37,12 +42,12 @@ class Relay:
             threading.Thread(target=self._pass, args=(near, far, self._going), daemon=True).start()
             threading.Thread(target=self._pass, args=(far, near, None), daemon=True).start()
 
-    @staticmethod
-    def _pass(source, sink, gate):
+    def _pass(self, source, sink, gate):
         try:
             while data := source.recv(65_536):
                 if gate:
                     gate.wait()
+                    self._pace(len(data))
                 sink.sendall(data)
         except OSError:
             pass
@@ -51,6 +56,11 @@ class Relay:
                 wire.shutdown(socket.SHUT_RDWR)
             except OSError:
                 pass
+
+    def _pace(self, size):
+        if speed := self.bytes_per_second:
+            self.limited_bytes += size
+            time.sleep(size / speed)
 
     def __enter__(self):
         return self

@@ -35,6 +35,16 @@ extension Replication {
         flush(in: &turn)
     }
 
+    /// Notes that the bus has spent `time` receiving frames from a peer, and tells the peer.
+    ///
+    /// On a slow network, one frame can take longer than ``ReplicationSettings/cycleInterval``. Without these reports,
+    /// both nodes would replace the connection each time before the frame is complete.
+    package mutating func transferred(from peer: NodeID, for time: Duration, in turn: inout ReplicationTurn) {
+        guard !departed.contains(peer), let index = index(of: peer) else { return }
+        lanes[index].transferred(for: time, at: turn.now)
+        if lanes[index].version >= WireVersions.lossProbes { sendUnsequenced([.receiving], on: index, in: &turn) }
+    }
+
     /// Processes the items of a frame in order.
     ///
     /// - Returns: two values that say what this node must sync before it can acknowledge the frame as durable.
@@ -191,6 +201,11 @@ extension Replication {
         case .repaired(let run): repairs.answered(run, by: peer)
         case .clock(let time): turn.ledger.learn(time, of: peer)
         case .shortOfMemory(let severity): memoryReports.received(severity, from: peer, in: &turn)
+        case .probe(let probe): sendUnsequenced([.probeEcho(probe)], on: index, in: &turn)
+        case .probeEcho(let probe):
+            let frames = lanes[index].window.framesLost(accordingTo: probe, at: turn.now)
+            sendCopies(of: frames, on: index, in: &turn)
+        case .receiving: lanes[index].peerIsReceiving(at: turn.now)
         case .deferSync: break  // `applyItems` has already applied this flag to the frame's records.
         }
     }

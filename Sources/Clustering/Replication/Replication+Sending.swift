@@ -106,11 +106,26 @@ extension Replication {
     }
 
     /// Resends the unacknowledged frames if the peer has acknowledged nothing for `resendInterval`. If the peer has
-    /// also stopped sending, resends only the oldest frame as a probe.
+    /// also stopped sending, resends only the oldest frame.
+    ///
+    /// On a slow network, needless copies would delay new frames until those are resent too. So if many bytes are in
+    /// flight, this sends a ``LossProbe`` instead.
     private mutating func resend(_ index: LaneIndex, in turn: inout ReplicationTurn) {
+        if lanes[index].version >= WireVersions.lossProbes, lanes[index].window.isCostlyToResend {
+            guard let probe = lanes[index].window.nextProbe(after: settings.resendInterval, at: turn.now) else {
+                return
+            }
+            return sendUnsequenced([.probe(probe)], on: index, in: &turn)
+        }
         let isSilent = turn.now - lanes[index].lastHeard >= settings.stallInterval
         let frames = lanes[index].window.framesToResend(
-            after: settings.resendInterval, isProbe: isSilent, at: turn.now)
+            after: settings.resendInterval, isPeerSilent: isSilent, at: turn.now)
+        sendCopies(of: frames, on: index, in: &turn)
+    }
+
+    mutating func sendCopies(
+        of frames: [(sequence: UInt64, body: [UInt8])], on index: LaneIndex, in turn: inout ReplicationTurn
+    ) {
         for frame in frames {
             counters.framesResent += 1
             send(frame.sequence, frame.body, on: index, in: &turn)
@@ -118,7 +133,7 @@ extension Replication {
     }
 
     /// Sends items and the current acknowledgements in an unnumbered frame, which is not resent if it is lost.
-    private mutating func sendUnsequenced(_ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn) {
+    mutating func sendUnsequenced(_ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn) {
         var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
         for item in items { body.append(item) }
         send(0, body.bytes, on: index, in: &turn)

@@ -520,6 +520,12 @@ package struct Replication {
         return SendBacklog.needsBackpressure(states, peersNeeded: replicated.peersNeeded)
     }
 
+    /// Whether a majority needs a peer that is behind and receives less than a send window in half a second.
+    package var isNetworkSaturated: Bool {
+        let states = lanes.indices.lazy.map { [lanes, settings] in lanes[$0].networkBacklogState(settings) }
+        return SendBacklog.needsBackpressure(states, peersNeeded: replicated.peersNeeded)
+    }
+
     /// How far this node has synced each writer's records to disk.
     package var durableVector: VersionVector { syncedRecords.vector }
 

@@ -12,7 +12,7 @@ package struct ReplicationSettings: Sendable {
     package var minimumMembers = 1
     /// The maximum size of a frame between two nodes, in bytes. Default: 2 MiB, minus some room for encryption.
     package var frameLimit = 2 * 1_024 * 1_024 - 64
-    /// The maximum number of bytes in flight to a peer.
+    /// The maximum number of bytes in flight to a peer. A slow network gets fewer (``CongestionWindow``).
     package var windowBytes = 4 * 1_024 * 1_024
     /// The most that a peer may have in flight while this node is short of memory. A decoded record with many small
     /// headers takes about seven times its encoded size.
@@ -32,7 +32,7 @@ package struct ReplicationSettings: Sendable {
     package let tickInterval: Duration = .milliseconds(125)
     /// How often this node sends its clock reading to each peer.
     package let clockInterval: Duration = .seconds(10)
-    /// How long to wait for an acknowledgement before the unacknowledged frames are sent again.
+    /// How long to wait for an acknowledgement before the unacknowledged frames are sent again or probed for.
     package let resendInterval: Duration = .milliseconds(250)
     /// How long this node may delay the acknowledgement of a frame. The delay lets one acknowledgement report both that
     /// the frame has arrived and that it is synced. The delay must be much shorter than ``resendInterval``, or the

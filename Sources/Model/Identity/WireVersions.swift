@@ -23,6 +23,7 @@
 /// - Version 17: a node tells its peers that it is short of memory.
 /// - Version 18: a node reports how severe its shortage of memory is.
 /// - Version 19: nodes report their positions on request, and tell each other which tables get private rows.
+/// - Version 20: a node asks its peer whether frames were lost before it resends many bytes.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -30,7 +31,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...19)
+    package static let spoken = WireVersions(2...20)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -88,6 +89,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let shortageSeverities: UInt8 = 18
     /// The first version in which a node reports its positions on request, so that its peers can wait for replication.
     package static let barriers: UInt8 = 19
+    /// The first version in which a node answers probes for lost frames.
+    package static let lossProbes: UInt8 = 20
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -20,7 +20,7 @@ struct ControlBacklog {
         case largeFrames
         /// Like `largeFrames`. The separate limit keeps one peer's data from crowding out the pulses of the others.
         case smallFrames
-        /// Inputs that a timer repeats. At the limit, they are dropped.
+        /// Inputs that are repeated every so often. At the limit, they are dropped.
         case periodic
     }
 
@@ -58,7 +58,7 @@ struct ControlBacklog {
         case .frame(let frame, _, _):
             return addIfRoom(frame.count, to: frame.count > Self.smallFrameBytes ? .largeFrames : .smallFrames)
         case .subscribers(let counts): return addIfRoom(counts.count * Self.subscriberCountBytes, to: .periodic)
-        case .tick: return addIfRoom(0, to: .periodic)
+        case .tick, .transferred: return addIfRoom(0, to: .periodic)
         // `admit(_:byteCount:)` has counted the message.
         case .peerMessage: break
         // Records have their own limit, and each sync needs a new record.

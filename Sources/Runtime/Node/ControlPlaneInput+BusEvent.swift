@@ -6,6 +6,7 @@ extension ControlPlane.Input {
         switch event {
         case .opened(let node, let boot, let version): self = .opened(node, boot: boot, version: version)
         case .frame(let node, let boot, let frame): self = .frame(frame, from: node, boot: boot)
+        case .transferred(let node, let time): self = .transferred(from: node, for: time)
         case .writable, .closed: return nil
         }
     }

@@ -34,12 +34,13 @@ struct SendWindowTests {
     func resend() {
         var window = window(frames: 3)
         _ = window.acknowledge(received: 1, durable: 0, at: .zero)
-        func numbers(_ seconds: Int, isProbe: Bool) -> [UInt64] {
-            window.framesToResend(after: .seconds(1), isProbe: isProbe, at: .zero + .seconds(seconds)).map(\.sequence)
+        func numbers(_ seconds: Int, isPeerSilent: Bool) -> [UInt64] {
+            window.framesToResend(after: .seconds(1), isPeerSilent: isPeerSilent, at: .zero + .seconds(seconds))
+                .map(\.sequence)
         }
-        #expect(numbers(0, isProbe: false).isEmpty)
-        #expect(numbers(1, isProbe: false) == [2, 3] && numbers(1, isProbe: false).isEmpty)
-        #expect(numbers(2, isProbe: true) == [2])
+        #expect(numbers(0, isPeerSilent: false).isEmpty)
+        #expect(numbers(1, isPeerSilent: false) == [2, 3] && numbers(1, isPeerSilent: false).isEmpty)
+        #expect(numbers(2, isPeerSilent: true) == [2])
         #expect(window.silence(at: .zero + .seconds(2)) == .seconds(2))
     }
 
@@ -47,7 +48,7 @@ struct SendWindowTests {
     func longBacklog(wasLost: Bool) {
         var window = window(frames: 1_000)
         func count(_ seconds: Int) -> Int {
-            window.framesToResend(after: .seconds(1), isProbe: false, at: .zero + .seconds(seconds)).count
+            window.framesToResend(after: .seconds(1), isPeerSilent: false, at: .zero + .seconds(seconds)).count
         }
         #expect([count(1), count(2), count(2)] == [256, 256, 0])
         _ = window.acknowledge(received: wasLost ? 256 : 300, durable: 0, at: .zero + .seconds(2))

@@ -44,6 +44,17 @@ struct SendBacklogTests {
         #expect(before && !after)
     }
 
+    @Test("counts as a saturated network only if the peer receives slowly", arguments: [(10, false), (900, true)])
+    func saturation(milliseconds: Int, isSaturated: Bool) throws {
+        var bench = try LaneBench.flooded()
+        let now = MonotonicTime.zero + .milliseconds(milliseconds)
+        bench.deliverRight(at: now) { $0 >= 4 }
+        bench.deliverLeft(at: now)
+        let (waits, result) = (bench.left.replication.needsBackpressure, bench.left.replication.isNetworkSaturated)
+        #expect(waits)
+        #expect(result == isSaturated)
+    }
+
     @Test("stops slowing publishers when the peer falls silent")
     func silence() throws {
         var bench = try LaneBench.flooded()

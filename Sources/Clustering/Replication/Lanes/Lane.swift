@@ -50,8 +50,10 @@ struct Lane {
     var isWritable = true
     /// How many bytes of records go ahead of the messages between event loops, because those have filled a frame.
     private var bytesOwedToRecords = 0
+    /// When a frame, or a part of one, last arrived from the peer.
     private(set) var lastHeard: MonotonicTime
-    /// When the peer last granted flow control credit. ``LaneFrame/pauseCredit`` counts as credit.
+    /// When the peer last granted flow control credit. ``LaneFrame/pauseCredit`` counts as credit, and a
+    /// credit lasts while the peer's next frame is arriving.
     private(set) var lastCredit: MonotonicTime
     private var lastPulse: MonotonicTime
     private var lastReconnect: MonotonicTime
@@ -74,7 +76,7 @@ struct Lane {
 
     /// How long the connection has been silent. This is the longer of two times:
     ///
-    /// - the time since the peer last sent a frame
+    /// - the time since a frame, or a part of one, last arrived from the peer
     /// - the time that this node's frames have waited for an acknowledgement
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
@@ -113,6 +115,21 @@ struct Lane {
         }
         window.credit = frame.credit
         if frame.credit > 0 { lastCredit = now }
+    }
+
+    /// Notes that frames from the peer have kept the connection busy for `time`, and that bytes have just arrived.
+    ///
+    /// The peer's acknowledgements and credit cannot overtake these frames, so their absence proves nothing.
+    mutating func transferred(for time: Duration, at now: MonotonicTime) {
+        lastHeard = now
+        if window.credit > 0 { lastCredit = now }
+        window.reduceSilence(by: time, at: now)
+    }
+
+    /// Notes the peer's report that this node's bytes keep arriving there.
+    mutating func peerIsReceiving(at now: MonotonicTime) {
+        window.resetSilence(at: now)
+        backlog.noteProgress(at: now)
     }
 
     /// Checks whether the peer has lost its copy of this node's subscription filters or presence list. A lost list is
@@ -272,8 +289,14 @@ struct Lane {
     /// Notes how far the peer lags behind this node's records. Call it after sending.
     mutating func updateBacklog(in tail: RecordTail, at now: MonotonicTime) {
         let isConnected = isReachable && !isSilent
-        let isLong = push.hasLongBacklog(in: tail)
+        let isLong = push.hasLongBacklog(in: tail, limit: window.congestionLimit)
         backlog.update(isLong: isLong, position: push.readPosition, isConnected: isConnected, at: now)
+    }
+
+    /// The state of the backlog if only a slow network counts as a reason to fall behind.
+    func networkBacklogState(_ settings: ReplicationSettings) -> SendBacklog.State {
+        if backlog.state == .stuck || backlog.state == .keepingUp { return backlog.state }
+        return window.congestionLimit < settings.windowBytes ? .behind : .keepingUp
     }
 
     /// Numbers a new frame and adds it to the send window, where it stays until the peer has received it.

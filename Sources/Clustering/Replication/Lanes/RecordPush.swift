@@ -59,10 +59,11 @@ package struct RecordPush {
     /// advances while the log omits records.
     var readPosition: UInt64 { if case .log(let from, _) = source { from } else { through } }
 
-    /// Whether the unsent records fill more than a quarter of the tail, or must come from the log.
-    func hasLongBacklog(in tail: RecordTail) -> Bool {
+    /// Whether the unsent records fill more than a quarter of the tail, exceed `limit` bytes, or must come from the
+    /// log.
+    func hasLongBacklog(in tail: RecordTail, limit: Int) -> Bool {
         guard case .tail(let index) = source, let bytes = tail.byteCount(from: index) else { return true }
-        return bytes > tail.limit / 4
+        return bytes > min(tail.limit / 4, limit)
     }
 
     /// Starts or restarts sending this node's records to the peer. The records come from memory if all of them are

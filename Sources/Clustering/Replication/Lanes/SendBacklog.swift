@@ -47,6 +47,9 @@ package struct SendBacklog {
         }
     }
 
+    /// Notes progress that does not change the position, such as a large frame that is on its way.
+    mutating func noteProgress(at now: MonotonicTime) { lastProgress = now }
+
     /// Whether publishers should wait for peers in these states. They do not wait for a majority that is out of reach.
     ///
     /// - Parameter peersNeeded: how many peers must have a record before it is `replicated`.

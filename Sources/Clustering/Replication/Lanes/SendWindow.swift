@@ -16,24 +16,32 @@ package struct SendWindow {
     private var durable: UInt64 = 0
     /// The peer's flow control limit: how many bytes may be in flight to it.
     package var credit: UInt64 = 64 * 1_024
-    /// When the peer last acknowledged a new frame, or when the unacknowledged frames were last resent.
+    private var congestion = CongestionWindow()
+    /// When the peer last acknowledged a new frame, or when this node last resent frames or sent a probe.
     private var lastProgress: MonotonicTime
     /// When the current wait for an acknowledgement began. It is set when the peer acknowledges a new frame, and when
-    /// this node sends a frame while no others are in flight.
+    /// this node sends a frame while no others are in flight. ``reduceSilence(by:at:)`` moves it forward.
     private var lastReceipt: MonotonicTime
     /// The peer has synced all of this node's records up to this local sequence number.
     package private(set) var ownDurable: UInt64 = 0
     /// The last frame of the latest resend, if that resend stopped at `resendLimit`.
     private var resentThrough: UInt64?
+    /// How many times frames were resent. See ``LossProbe``.
+    private var resendCount: UInt64 = 0
 
     /// How many frames are resent after a timeout. A peer that is merely slow would fall further behind if it got tens
     /// of thousands of duplicates each time.
     private static let resendLimit = 256
+    /// Up to this many bytes in flight, resending costs little more than a ``LossProbe``, and saves a round trip.
+    private static let cheapResendBytes = 8 * 1_024
 
     package init(at now: MonotonicTime) {
         lastProgress = now
         lastReceipt = now
     }
+
+    /// How many bytes the peer receives in about half a second, but at least 512 KiB (``CongestionWindow``).
+    var congestionLimit: Int { congestion.bytes }
 
     /// How many bytes may be sent now.
     ///
@@ -42,7 +50,7 @@ package struct SendWindow {
     ///   - frames: the maximum number of frames that the peer has not synced yet.
     package func room(bytes: Int, frames: Int) -> Int {
         guard unsynced.count < frames, credit != LaneFrame.pauseCredit else { return 0 }
-        return min(bytes, Int(clamping: credit)) - unreceivedBytes
+        return min(bytes, Int(clamping: credit), congestion.bytes) - unreceivedBytes
     }
 
     /// Adds a frame.
@@ -58,7 +66,7 @@ package struct SendWindow {
             lastProgress = now
             lastReceipt = now
         }
-        let frame = SentFrame(sequence: nextSequence, body: body, presence: presence)
+        let frame = SentFrame(sequence: nextSequence, body: body, presence: presence, behind: unreceivedBytes, at: now)
         nextSequence += 1
         unreceived.append(frame)
         unreceivedBytes += frame.body.count
@@ -81,6 +89,9 @@ package struct SendWindow {
             while let frame = unreceived.first, frame.sequence <= received {
                 unreceivedBytes -= frame.body.count
                 presence = frame.presence
+                if frame.sequence == received {
+                    congestion.update(deliveredBytes: frame.bytesInFlight, delay: now - frame.sendTime)
+                }
                 unreceived.removeFirst()
             }
         }
@@ -102,6 +113,14 @@ package struct SendWindow {
     /// How long this node has waited for the peer to acknowledge another frame; zero if no frames are in flight.
     package func silence(at now: MonotonicTime) -> Duration { unreceived.isEmpty ? .zero : now - lastReceipt }
 
+    /// Takes `time` off ``silence(at:)``, because no acknowledgement could arrive during that time.
+    package mutating func reduceSilence(by time: Duration, at now: MonotonicTime) {
+        if !unreceived.isEmpty { lastReceipt = min(now, lastReceipt + time) }
+    }
+
+    /// Restarts ``silence(at:)``, because the peer is known to be receiving.
+    package mutating func resetSilence(at now: MonotonicTime) { reduceSilence(by: silence(at: now), at: now) }
+
     /// Whether the peer seems to be stuck: at least `frames` frames are in flight, and the peer has acknowledged
     /// nothing new for at least `time`.
     package func isStalled(frames: Int, for time: Duration, at now: MonotonicTime) -> Bool {
@@ -117,16 +136,41 @@ package struct SendWindow {
     /// the last acknowledgement or resend. Of a long backlog, it has only the oldest frames. If the peer then
     /// acknowledges exactly these, it must have dropped the others, and the next call returns them all.
     ///
-    /// - Parameter isProbe: true to return only the oldest frame. Use it to test whether a silent peer is reachable.
+    /// - Parameter isPeerSilent: true to return only the oldest frame, which tests whether the peer is reachable.
     package mutating func framesToResend(
-        after interval: Duration, isProbe: Bool, at now: MonotonicTime
+        after interval: Duration, isPeerSilent: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {
-        let needsRest = resentThrough == received && !isProbe
+        let needsRest = resentThrough == received && !isPeerSilent
         guard !unreceived.isEmpty, needsRest || now - lastProgress >= interval else { return [] }
+        let frames = resendOldest(isPeerSilent ? 1 : needsRest ? .max : Self.resendLimit, at: now)
+        if !isPeerSilent, frames.count < unreceived.count { resentThrough = frames.last?.sequence }
+        return frames
+    }
+
+    /// Whether so many bytes are in flight that copies of them could congest the network.
+    package var isCostlyToResend: Bool { unreceivedBytes > Self.cheapResendBytes }
+
+    /// Returns a probe to send, if `interval` has passed since the last acknowledgement, resend or probe.
+    package mutating func nextProbe(after interval: Duration, at now: MonotonicTime) -> LossProbe? {
+        guard !unreceived.isEmpty, now - lastProgress >= interval else { return nil }
         lastProgress = now
-        let frames = unreceived.prefix(isProbe ? 1 : needsRest ? .max : Self.resendLimit)
-        resentThrough = !isProbe && frames.count < unreceived.count ? frames.last?.sequence : nil
-        return frames.map { ($0.sequence, $0.body) }
+        return LossProbe(lastFrame: nextSequence - 1, resendCount: resendCount)
+    }
+
+    /// Returns the frames that must be sent again, according to a probe that has come back. First pass the
+    /// acknowledgement that came with it to ``acknowledge(received:durable:at:)``.
+    package mutating func framesLost(
+        accordingTo probe: LossProbe, at now: MonotonicTime
+    ) -> [(sequence: UInt64, body: [UInt8])] {
+        guard probe.resendCount == resendCount, probe.lastFrame > received else { return [] }
+        return resendOldest(.max, at: now)
+    }
+
+    private mutating func resendOldest(_ count: Int, at now: MonotonicTime) -> [(sequence: UInt64, body: [UInt8])] {
+        lastProgress = now
+        resendCount += 1
+        resentThrough = nil
+        return unreceived.prefix(count).map { ($0.sequence, $0.body) }
     }
 
     /// Takes envelopes (messages between event loops) out of the unacknowledged frames, so that the caller can return
@@ -165,13 +209,18 @@ private struct SentFrame {
     private(set) var body: [UInt8]
     /// The version of this node's presence set that the peer will have after receiving this frame.
     let presence: UInt64
+    /// When the frame was first sent, and how many bytes were in flight then, including its own.
+    let sendTime: MonotonicTime
+    let bytesInFlight: Int
     /// The messages in this frame that go back to their senders if the peer becomes unreachable, in frame order.
     private(set) var returnable: [SentEnvelope]
 
-    init(sequence: UInt64, body: FrameBody, presence: UInt64) {
+    init(sequence: UInt64, body: FrameBody, presence: UInt64, behind earlierBytes: Int, at now: MonotonicTime) {
         self.sequence = sequence
         self.body = body.bytes
         self.presence = presence
+        sendTime = now
+        bytesInFlight = earlierBytes + body.bytes.count
         returnable = body.returnable
     }
 

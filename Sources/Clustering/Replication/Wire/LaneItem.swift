@@ -64,6 +64,22 @@ package enum LaneItem: Sendable {
     case deferSync
     /// The sender is above its memory limit. It repeats the item for as long as this lasts.
     case shortOfMemory(ShortageSeverity)
+    /// Asks the receiver to send the probe back at once.
+    case probe(LossProbe)
+    /// The answer to a `probe`. The acknowledgement in the same frame covers everything that arrived before the probe.
+    case probeEcho(LossProbe)
+    /// The sender is getting bytes from the receiver, even if it has no further complete frame to acknowledge.
+    case receiving
+}
+
+/// Finds out whether unacknowledged frames were lost, or are merely slow.
+///
+/// A connection delivers frames in order. So when a probe arrives, each earlier frame has either arrived or is lost.
+package struct LossProbe: Sendable {
+    /// The number of the last frame that was sent before the probe.
+    let lastFrame: UInt64
+    /// How many times the sender had resent frames before the probe. A probe says nothing about later copies.
+    let resendCount: UInt64
 }
 
 extension LaneItem {
@@ -93,6 +109,7 @@ extension LaneItem {
         case .deferSync: WireVersions.deferredSyncs
         case .shortOfMemory(.low): WireVersions.memoryShortages
         case .shortOfMemory: WireVersions.shortageSeverities
+        case .probe, .probeEcho, .receiving: WireVersions.lossProbes
         default: WireVersions.spoken.lowest
         }
     }

@@ -99,6 +99,13 @@ extension LaneItem {
         case .shortOfMemory(let severity):
             writer.u8(27)
             writer.u8(severity.rawValue)
+        case .probe(let probe):
+            writer.u8(28)
+            writer.lossProbe(probe)
+        case .probeEcho(let probe):
+            writer.u8(29)
+            writer.lossProbe(probe)
+        case .receiving: writer.u8(30)
         }
     }
 
@@ -168,12 +175,20 @@ extension LaneItem {
                 throw .invalid("severity of a memory shortage")
             }
             return .shortOfMemory(severity)
+        case 28: return .probe(try reader.lossProbe())
+        case 29: return .probeEcho(try reader.lossProbe())
+        case 30: return .receiving
         default: throw .invalid("lane item kind \(kind)")
         }
     }
 }
 
 extension ByteWriter {
+    fileprivate mutating func lossProbe(_ probe: LossProbe) {
+        varint(probe.lastFrame)
+        varint(probe.resendCount)
+    }
+
     fileprivate mutating func origin(_ origin: Origin) {
         u64(origin.node.rawValue)
         u64(origin.epoch.rawValue)
@@ -230,6 +245,10 @@ extension ByteWriter {
 }
 
 extension ByteReader {
+    fileprivate mutating func lossProbe() throws(FormatError) -> LossProbe {
+        LossProbe(lastFrame: try ordinal(), resendCount: try ordinal())
+    }
+
     fileprivate mutating func absentRun() throws(FormatError) -> AbsentRange {
         let origin = try origin()
         guard let slot = Slot(index: try u8()) else { throw .invalid("slot") }

@@ -174,7 +174,8 @@ final class BusLane {
         return (chunk, frame.count)
     }
 
-    private func dropQueue() -> Int {
+    /// Drops the queued frames, and returns their total size in bytes.
+    func dropQueue() -> Int {
         var dropped = queue.bytes
         queue = FrameQueue()
         if let sealed {

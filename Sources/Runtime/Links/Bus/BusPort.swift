@@ -15,6 +15,7 @@ package final class BusConnection {
     fileprivate var isInSession = false
     fileprivate var isOpen = true
     fileprivate var stream: FrameStream
+    fileprivate var transferMeter = TransferMeter()
     /// The kernel's memory for the socket at the last measurement, in bytes.
     private var socketBytes = 0
 
@@ -66,6 +67,7 @@ package final class BusPort {
     private var nextMeasurement = MonotonicTime.zero
     /// How many unauthenticated connections the port has closed since the last call of ``drainUnprovenCount()``.
     private var unprovenCount = 0
+    private var transfers: [(node: NodeID, time: Duration)] = []
 
     /// - Parameter listener: the socket that ``listen(on:settings:)`` returned. The port owns this socket, and closes
     ///   it in ``close()``.
@@ -133,6 +135,9 @@ package final class BusPort {
         return unprovenCount
     }
 
+    /// Removes and returns the reports of the peers' ``TransferMeter``s.
+    func drainTransfers() -> [(node: NodeID, time: Duration)] { exchange(&transfers, with: []) }
+
     /// Closes all connections and the listener. Call it once.
     package func close() {
         for connection in connections { Glibc.close(connection.descriptor) }
@@ -151,9 +156,20 @@ package final class BusPort {
     ) -> Bool {
         let count = recv(connection.descriptor, &buffer, min(limit, buffer.count), 0)
         guard count > 0 else { return count < 0 && (errno == EAGAIN || errno == EINTR) }
-        return buffer.withUnsafeBytes { bytes in
+        let isValid: Bool = buffer.withUnsafeBytes { bytes in
             connection.stream.extractFrames(
                 UnsafeRawBufferPointer(rebasing: bytes[..<count]), wants: wants, frame: { frame($0, connection) })
+        }
+        if isValid { measureTransfer(on: connection) }
+        return isValid
+    }
+
+    /// Ignores connections without a session, because a stranger must not be able to make a peer seem responsive.
+    private func measureTransfer(on connection: BusConnection) {
+        guard connection.isInSession, let node = connection.node else { return }
+        let isIncomplete: Bool = connection.stream.keptBytes > 0
+        if let time = connection.transferMeter.noteRead(leavingFrameIncomplete: isIncomplete, at: LinkClock.now()) {
+            transfers.append((node, time))
         }
     }
 

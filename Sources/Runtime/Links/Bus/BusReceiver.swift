@@ -26,6 +26,7 @@ final class BusReceiver {
                 dispatch(frame, over: connection)
                 if events.count >= bus.settings.batchFrames { flushBatch() }
             }
+            for (node, time) in port.drainTransfers() { events.append(.transferred(node, for: time)) }
             for _ in 0..<port.drainUnprovenCount() { counters.drop(.unproven) }
             flushBatch()
         }

@@ -90,7 +90,11 @@ final class BusSender {
             released.removeAll { $0.node == node }
             events.append(.closed(node))
         case .reconnect(let node):
-            if let lane = lanes[node] { open(lane, lane.hostPort) }
+            guard let lane = lanes[node] else { return }
+            // The peer reports no progress until a frame has authenticated the new connection, so the next reconnect
+            // could cut a large first frame off. Queued frames usually follow lost ones, and are useless anyway.
+            release(lane.dropQueue(), of: node)
+            open(lane, lane.hostPort)
         case .frame(let node, let frame):
             guard let lane = lanes[node], lane.append(frame) else {
                 counters.drop(.noSession)

@@ -76,6 +76,9 @@ package enum BusEvent: Sendable, Equatable {
     case opened(NodeID, peerBoot: Boot, version: UInt8)
     /// An authenticated frame has arrived from a peer.
     case frame(NodeID, boot: Boot, [UInt8])
+    /// Bytes have just arrived from a peer. The connection has been busy with the peer's frames for this time, which
+    /// is at least 100 ms (``TransferMeter``).
+    case transferred(NodeID, for: Duration)
     /// The send queue for this peer, which had overflowed, is now at most half full.
     case writable(NodeID)
     /// The owner of the bus has disconnected this peer. Nothing more is sent to the peer.
