@@ -104,6 +104,9 @@ package protocol Ledger: AnyObject {
     /// must then wait (``PublishShares``).
     var hasWriteBacklog: Bool { get }
 
+    /// Whether replication is behind because the network is slow. This is one cause of ``hasWriteBacklog``.
+    var isNetworkSaturated: Bool { get }
+
     /// Whether the node is so far above its memory limit that it refuses new messages.
     var isOutOfMemory: Bool { get }
 
@@ -236,6 +239,8 @@ extension Ledger {
 
     /// By default, publishers never wait.
     package var hasWriteBacklog: Bool { false }
+
+    package var isNetworkSaturated: Bool { false }
 
     /// By default, a node has no memory limit.
     package var isOutOfMemory: Bool { false }

@@ -47,7 +47,10 @@ final class Publisher {
     func mustWait(
         _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
     ) -> Bool {
-        if credit > 0 || renewCredit(&batch, &turn) { return false }
+        if credit > 0 { return false }
+        let hasCredit = renewCredit(&batch, &turn)
+        shares.advance(to: turn.now.monotonic, isNetworkSaturated: !hasCredit && context.ledger.isNetworkSaturated)
+        if hasCredit { return false }
         let isAllowed = shares.allows(
             publish.recordBytes, from: context.sessions[sessionIndex].principal.user,
             on: context.sessions[sessionIndex].connection, at: turn.now.monotonic)

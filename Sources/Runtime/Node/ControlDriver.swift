@@ -85,6 +85,8 @@ package final class ControlDriver: Sendable {
         var drainedRecordBytes = 0
         /// A copy of ``Replication/needsBackpressure``.
         var hasSendBacklog = false
+        /// A copy of ``Replication/isNetworkSaturated``.
+        var isNetworkSaturated = false
         /// The size of the other inputs.
         var backlog: ControlBacklog
         /// When the loop last began to process the inbox.
@@ -216,6 +218,9 @@ package final class ControlDriver: Sendable {
     var hasRecordBacklog: Bool {
         inbox.withLock { $0.hasSendBacklog || $0.recordBytes + $0.drainedRecordBytes > Inbox.backpressureBytes }
     }
+
+    /// See ``Replication/isNetworkSaturated``.
+    var isNetworkSaturated: Bool { inbox.withLock { $0.isNetworkSaturated } }
 
     /// Whether the control plane is stalled, or the registry has not caught up since a stall.
     var isFenced: Bool {
@@ -456,9 +461,11 @@ package final class ControlDriver: Sendable {
     private func shareLaneState(_ core: Core) {
         let hasLanes = core.plane.hasLanes()
         let hasSendBacklog = core.plane.needsBackpressure()
+        let isNetworkSaturated = hasSendBacklog && core.plane.isNetworkSaturated()
         let isLate = inbox.withLock { inbox in
             inbox.hasLanes = hasLanes
             inbox.hasSendBacklog = hasSendBacklog
+            inbox.isNetworkSaturated = isNetworkSaturated
             inbox.drainedRecordBytes = 0
             return inbox.requestWake(if: hasLanes && !inbox.isEmpty)
         }

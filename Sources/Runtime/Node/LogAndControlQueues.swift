@@ -46,6 +46,8 @@ final class LogAndControlQueues: RecordQueues {
         return readers.log.isFilling || readers.control.hasRecordBacklog
     }
 
+    var isNetworkSaturated: Bool { readers?.control.isNetworkSaturated ?? false }
+
     var isFenced: Bool { readers?.control.isFenced ?? false }
 
     func enqueue(_ batch: [Sequenced]) {

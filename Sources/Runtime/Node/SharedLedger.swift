@@ -10,6 +10,8 @@ package protocol RecordQueues: Sendable {
     var unavailableReason: String? { get }
     /// Whether a queue is filling up, or the peers lag behind.
     var hasBacklog: Bool { get }
+    /// See ``Ledger/isNetworkSaturated``.
+    var isNetworkSaturated: Bool { get }
     /// Whether the node may have missed confirmed changes to topics, because its control plane has stalled.
     var isFenced: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
@@ -27,6 +29,8 @@ extension RecordQueues {
 
     /// By default, queues do not slow down publishers.
     package var hasBacklog: Bool { false }
+
+    package var isNetworkSaturated: Bool { false }
 }
 
 /// An event loop that reads new records from its mailbox. ``FrontPort`` implements this protocol.
@@ -275,6 +279,9 @@ package final class SharedLedger: Sendable {
         guard queues.hasBacklog || state.withLock({ $0.mailboxes.needsBackpressure }) else { return false }
         return unavailableReason == nil && !queues.isFenced
     }
+
+    /// See ``Ledger/isNetworkSaturated``.
+    var isNetworkSaturated: Bool { queues.isNetworkSaturated }
 
     /// See ``Ledger/fenceReason``.
     var fenceReason: String? {
@@ -538,6 +545,8 @@ package final class LoopLedger: Ledger, Sendable {
     package var hasTopicChangeBacklog: Bool { shared.hasTopicChangeBacklog }
 
     package var hasWriteBacklog: Bool { shared.hasWriteBacklog }
+
+    package var isNetworkSaturated: Bool { shared.isNetworkSaturated }
 
     package var isOutOfMemory: Bool { shared.read { $0.memoryPressure == .critical } }
 
