@@ -83,6 +83,22 @@ struct SlowNetworkTests {
         #expect(inFlight <= max(bytesPerSecond, 600_000) + size, "the window has shrunk")
     }
 
+    @Test("opens its whole window to a distant peer", arguments: [100, 480, 600])
+    func longRoundTrip(milliseconds: Int) throws {
+        var bench = LaneBench()
+        let right = bench.right.id
+        bench.left.sendMessages(250, ofBytes: 64_000, to: right, at: .zero)
+        var mostInFlight = 0
+        for round in 1...8 {
+            let now = time(round * milliseconds)
+            bench.deliverRight(at: now)
+            bench.deliverLeft(at: now)
+            mostInFlight = max(
+                mostInFlight, try #require(bench.left.replication.lag(of: right, at: now)).unreceivedBytes)
+        }
+        #expect(mostInFlight >= 4 << 20)
+    }
+
     @Test("resends large frames once, however many probes report their loss", arguments: 0..<3)
     func loss(index: Int) {
         var bench = bench()

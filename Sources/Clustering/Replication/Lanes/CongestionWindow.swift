@@ -5,13 +5,15 @@ import Model
 /// Frames leave in order. On a slow network, a large window would make heartbeats, acknowledgements and other users'
 /// messages wait for seconds behind one user's flood.
 struct CongestionWindow {
-    /// The round-trip time above which the window shrinks.
-    private static let targetDelay = Duration.milliseconds(500)
+    /// The round-trip time above which the window shrinks, unless the peer is far away.
+    private static let minimumTargetDelay = Duration.milliseconds(500)
     /// The smallest and the initial size of the window, in bytes.
     private static let minimumBytes = 512 * 1_024
 
     /// How many bytes may be in flight.
     private(set) var bytes = CongestionWindow.minimumBytes
+    /// The shortest round trip so far. A smaller window cannot reduce it, so the target is at least twice as long.
+    private var shortestDelay = Duration.seconds(60)
 
     /// Adjusts the window to the speed at which a frame was delivered.
     ///
@@ -21,8 +23,10 @@ struct CongestionWindow {
     ///   - deliveredBytes: the size of the frame, and of all frames that were in flight when it was sent.
     ///   - delay: the time from sending the frame to its acknowledgement.
     mutating func update(deliveredBytes: Int, delay: Duration) {
-        let (scaled, overflows) = Int64(deliveredBytes).multipliedReportingOverflow(by: Self.targetDelay.nanoseconds)
+        shortestDelay = min(shortestDelay, delay)
+        let target: Duration = max(Self.minimumTargetDelay, shortestDelay * 2)
+        let (scaled, overflows) = Int64(deliveredBytes).multipliedReportingOverflow(by: target.nanoseconds)
         let estimate: Int = overflows ? .max : Int(clamping: scaled / max(1, delay.nanoseconds))
-        bytes = delay > Self.targetDelay ? max(Self.minimumBytes, min(bytes, estimate)) : max(bytes, estimate)
+        bytes = delay > target ? max(Self.minimumBytes, min(bytes, estimate)) : max(bytes, estimate)
     }
 }
