@@ -282,10 +282,10 @@ final class Bench {
             announced += added
         case .announce(let more): changes += more
         case .confirmAnnouncements(let id): interests.append((id, [], []))
-        case .peerMessage(let peerMessage, ledger.home.node, let loop):
+        case .peerMessage(let peerMessage, ledger.home.node, let loop, _):
             precondition(loop == 0, "there is one loop")
             if !losesPeerMessage(peerMessage) { localPeerMessages.append(peerMessage) }
-        case .peerMessage(let peerMessage, let node, let loop): peerMessages.append((peerMessage, node, loop))
+        case .peerMessage(let peerMessage, let node, let loop, _): peerMessages.append((peerMessage, node, loop))
         case .retryRequests(let connection): retried.append(connection)
         case .confirmSending: if confirmsSending { run { $0.sendingConfirmed(into: &$1) } }
         case .presence(let id, let name, let limit): listPresence(id, name, limit)

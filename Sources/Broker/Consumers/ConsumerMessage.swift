@@ -116,8 +116,8 @@ extension Turn {
         emit(.peerMessage(.directory(message), to: origin.node, loop: ConsumerDirectory.loop))
     }
 
-    mutating func send(_ message: ConsumerMessage, to address: ConsumerAddress) {
-        emit(.peerMessage(.consumer(message), to: address.origin.node, loop: address.loop))
+    mutating func send(_ message: ConsumerMessage, to address: ConsumerAddress, as traffic: ClientTraffic? = nil) {
+        emit(.peerMessage(.consumer(message), to: address.origin.node, loop: address.loop, traffic: traffic))
     }
 
     mutating func send(_ message: ConsumerMessage, toDirectoryOf origin: Origin) {

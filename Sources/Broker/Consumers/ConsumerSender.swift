@@ -234,7 +234,7 @@ final class ConsumerSender {
         let assignment = ConsumerMessage.Assignment(dispatcher: dispatcher.address, delivery: delivery.id)
         turn.send(
             .assigned(member.address.id, group: key, assignment, item.record, isRedelivery: delivery.wasSent),
-            to: member.address)
+            to: member.address, as: ClientTraffic(of: NameHash(of: member.principal.user)))
         return true
     }
 

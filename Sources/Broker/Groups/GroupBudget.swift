@@ -22,9 +22,12 @@ struct GroupBudget {
         /// A placeholder account for a new group that is not charged to any user yet.
         static let nobody = Account(user: nil)
 
-        private let hash: Int?
+        private let user: NameHash?
 
-        init(user: String?) { hash = user?.hashValue }
+        init(user: String?) { self.user = user.map { NameHash(of: $0) } }
+
+        /// How the deliveries to this user's members are queued for other nodes.
+        var traffic: ClientTraffic? { user.map { ClientTraffic(of: $0) } }
     }
 
     /// How many messages a group may take from its topic.

@@ -440,7 +440,13 @@ package struct QueueGroups {
             id: DeliveryID(origin: location.origin, loop: location.loop, number: number),
             connection: address.connection,
             session: address.session, key: key, attempt: given.attempts, item: item)
-        turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
+        send(.work(peerMessage), to: address, in: key, &turn)
+    }
+
+    /// Sends a message to a member's event loop. The messages for one member stay in order.
+    private func send(_ message: PeerMessage, to address: ConnectionAddress, in key: GroupKey, _ turn: inout Turn) {
+        let traffic: ClientTraffic? = dispatchers[key]?.members[address.session]?.account.traffic
+        turn.emit(.peerMessage(message, to: address.node, loop: address.loop, traffic: traffic))
     }
 
     /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, the server itself
@@ -493,10 +499,7 @@ package struct QueueGroups {
         else { return }
         removeInFlight(number, flight, &turn)
         let id = DeliveryID(origin: location.origin, loop: location.loop, number: number)
-        turn.emit(
-            .peerMessage(
-                .ackTimedOut(id, from: address.connection, session: address.session), to: address.node,
-                loop: address.loop))
+        send(.ackTimedOut(id, from: address.connection, session: address.session), to: address, in: key, &turn)
         redeliver(flight.work, of: key, because: "it was not acknowledged in time", &turn)
         dispatch(key, &topics, &turn)
     }

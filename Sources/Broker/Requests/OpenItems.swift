@@ -9,6 +9,8 @@ struct OpenItems<ID: Hashable> {
         let topic: TopicName
         /// When the sender stops waiting for the answer.
         let deadline: MonotonicTime
+        /// How the answer is queued for another node; nil if it is only an acknowledgement.
+        var traffic: ClientTraffic?
     }
 
     private var items: [UInt64: Item] = [:]

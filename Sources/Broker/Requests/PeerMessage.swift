@@ -3,7 +3,7 @@ import Model
 /// A message from one event loop to another, on the same node or on a peer.
 ///
 /// Peer messages are not stored. Each one is delivered at most once. They arrive in order unless the sending or
-/// receiving node restarts. The exceptions are described at ``skipsQueue`` and ``isHandover``.
+/// receiving node restarts. The exceptions are described at ``skipsQueue``, ``isHandover`` and ``ClientTraffic``.
 package enum PeerMessage: Sendable {
     /// Sends a request to the connection that should answer it.
     case request(RoutedRequest)

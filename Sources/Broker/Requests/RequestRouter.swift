@@ -143,7 +143,8 @@ package struct RequestRouter {
             session: address.session, topic: request.topic.composedIfValid, user: request.user,
             timeout: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload,
             permissions: canCompare ? request.permissions : nil)
-        turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
+        let traffic = ClientTraffic(of: NameHash(of: request.user), until: request.deadline)
+        turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop, traffic: traffic))
     }
 
     /// Pauses a request because the event loops of the requester and the responder know different versions of the
@@ -323,7 +324,7 @@ package struct RequestRouter {
         turn.emit(
             .peerMessage(
                 .withdrawn(id, from: address.connection, session: address.session), to: address.node,
-                loop: address.loop))
+                loop: address.loop, traffic: ClientTraffic(of: NameHash(of: request.user))))
     }
 
     private mutating func remove(
@@ -417,8 +418,8 @@ package struct RequestRouter {
         guard !clients.isEmpty, clients[connection]?.registrations[name] != nil else { return }
         counts.remove(from: connection)
         for number in clients[existing: connection].open.numbers(of: name) {
-            let id = clients[existing: connection].open[number]!.id
-            turn.emit(.peerMessage(.unanswered(id, .gone, from: session), to: id.origin.node, loop: id.loop))
+            let open = clients[existing: connection].open[number]!
+            answer(open, with: .unanswered(open.id, .gone, from: session), &turn)
             endOpen(number, of: connection, &turn)
         }
         if clients[connection]?.registrations.count == 1 { ownResponders[session].remove(connection) }
@@ -446,8 +447,9 @@ package struct RequestRouter {
         }
         let number = sessions[sessionIndex].nextItemNumber(at: location)
         let deadline = turn.now.monotonic + request.timeout
+        let traffic = ClientTraffic(of: NameHash(of: request.user), until: deadline)
         clients[existing: connection].open.insert(
-            .init(id: request.id, topic: request.topic, deadline: deadline), as: number)
+            .init(id: request.id, topic: request.topic, deadline: deadline, traffic: traffic), as: number)
         turn.expire(.openRequest(connection, number), at: deadline)
         let notice = RequestNotice(
             topic: request.topic, replyTo: number, user: request.user, payload: request.payload)
@@ -478,7 +480,7 @@ package struct RequestRouter {
         }
         if command.isLast { endOpen(command.replyTo, of: connection, &turn) }
         for peerMessage in peerMessages(for: command, to: open.id, from: session) {
-            turn.emit(.peerMessage(peerMessage, to: open.id.origin.node, loop: open.id.loop))
+            answer(open, with: peerMessage, &turn)
         }
         turn.answer(.requested(.replyTaken(command.replyTo)), connection, reference)
     }
@@ -487,12 +489,16 @@ package struct RequestRouter {
     ///
     /// Refusing only one reply is not enough: the next part may be on its way, and the answer would have a hole.
     mutating func failIfRemote(_ number: UInt64, _ participant: Participant, _ turn: inout Turn) -> Bool {
-        guard let id = clients[participant.connection]?.open[number]?.id, id.origin.node != location.origin.node else {
-            return false
-        }
+        guard let open = clients[participant.connection]?.open[number], open.id.origin.node != location.origin.node
+        else { return false }
         endOpen(number, of: participant.connection, &turn)
-        turn.emit(.peerMessage(.unanswered(id, .gone, from: participant.session), to: id.origin.node, loop: id.loop))
+        answer(open, with: .unanswered(open.id, .gone, from: participant.session), &turn)
         return true
+    }
+
+    /// Sends a part of the answer to an open request, behind the earlier parts.
+    private func answer(_ open: OpenItems<RequestID>.Item, with message: PeerMessage, _ turn: inout Turn) {
+        turn.emit(.peerMessage(message, to: open.id.origin.node, loop: open.id.loop, traffic: open.traffic))
     }
 
     /// Converts a responder's reply into the peer messages for the requester's event loop.

@@ -69,10 +69,11 @@ package enum ShardEffect: Sendable {
     case confirmAnnouncements(InterestID)
     /// Sends a message to an event loop of any node, including this node. The receiving shard gets the message in its
     /// `route` method. If delivery fails, the sending shard gets the message back in its `lost` method.
-    indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Call the shard's method `sendingConfirmed` once all earlier ``peerMessage(_:to:loop:)`` effects are done. Such
-    /// an effect is done when its message has been queued for the destination node, or returned to the shard's method
-    /// `lost`.
+    /// `traffic` is nil unless the message is about a request, or delivers to a group member.
+    indirect case peerMessage(PeerMessage, to: NodeID, loop: Int, traffic: ClientTraffic? = nil)
+    /// Call the shard's method `sendingConfirmed` once all earlier ``peerMessage(_:to:loop:traffic:)`` effects are
+    /// done. Such an effect is done when its message has been queued for the destination node, or returned to the
+    /// shard's method `lost`.
     case confirmSending
     /// The postponed requests of a session may be able to run now. Without this effect, they wait for their next retry.
     case retryRequests(ConnectionID)

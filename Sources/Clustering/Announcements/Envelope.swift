@@ -29,11 +29,16 @@ package struct Envelope: Equatable, Sendable {
     /// Identifies messages that must arrive without a gap, such as the parts of one answer. If one of them cannot be
     /// sent, the later ones are dropped.
     package let series: Int?
+    /// The user on whose behalf the message is sent; nil for the node's own messages, which overtake those of users.
+    package let user: NameHash?
+    /// When a user's message becomes useless. If it is still queued then, it is dropped and not returned.
+    package let deadline: MonotonicTime
 
     package init(
         to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
         needs: UInt8 = WireVersions.peerMessages, mayUseReserve: Bool = false, isHandover: Bool = false,
-        outlastsOutage: Bool = false, skipsQueue: Bool = false, series: Int? = nil, _ bytes: [UInt8]
+        outlastsOutage: Bool = false, skipsQueue: Bool = false, series: Int? = nil, user: NameHash? = nil,
+        deadline: MonotonicTime = .distantFuture, _ bytes: [UInt8]
     ) {
         self.node = node
         self.loop = loop
@@ -45,6 +50,8 @@ package struct Envelope: Equatable, Sendable {
         self.outlastsOutage = outlastsOutage
         self.skipsQueue = skipsQueue
         self.series = series
+        self.user = user
+        self.deadline = deadline
         self.bytes = bytes
     }
 }

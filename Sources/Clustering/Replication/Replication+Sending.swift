@@ -82,7 +82,7 @@ extension Replication {
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
             var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
-            lanes[index].fill(&body, from: tail, encoded: &encodedRecords)
+            lanes[index].fill(&body, from: tail, encoded: &encodedRecords, at: turn.now)
             for size in body.refused { turn.effects.append(.oversized(lanes[index].peer, bytes: size)) }
             guard !body.isEmpty else { break }
             let frame = lanes[index].enqueue(body, at: turn.now)
@@ -179,7 +179,8 @@ extension Replication {
     /// Sends a message from an event loop of this node to an event loop of a peer.
     ///
     /// Messages arrive in order and exactly once, as long as both processes are running and consider each other alive.
-    /// Messages with ``Envelope/isHandover`` keep their order only among themselves.
+    /// Messages with ``Envelope/isHandover`` keep their order only among themselves, and so do those of each
+    /// ``Envelope/user``. A message is dropped if it is still unsent at its ``Envelope/deadline``.
     ///
     /// If the message cannot be queued, a `peerMessageReturned` effect returns it to the sending loop. If the message
     /// is queued and the peer then stops responding, the message's ``ReturnPolicy`` decides whether it is returned or

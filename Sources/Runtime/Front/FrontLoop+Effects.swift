@@ -31,7 +31,8 @@ extension FrontLoop {
         case .announce(let changes): services.announce(changes)
         case .confirmAnnouncements(let id):
             services.confirmAnnouncements(loop: index) { [port] in port.run { $0.interestConfirmed(id) } }
-        case .peerMessage(let message, let node, let loop): peerMessages.send(message, to: node, loop: loop, from: self)
+        case .peerMessage(let message, let node, let loop, let traffic):
+            peerMessages.send(message, to: node, loop: loop, as: traffic, from: self)
         case .confirmSending: services.afterSending { [port] in port.run { $0.peerMessages.sendingConfirmed(on: $0) } }
         case .presence(let id, let topic, let limit): reads.listPresence(id, of: topic, limit: limit, on: self)
         case .hold(let connection): client(connection)?.pauseReading()

@@ -138,7 +138,8 @@ package final class FrontPort: MailboxReader {
         case .counted(let kind): enqueue(peerMessage, countedAs: kind)
         case .exempt: enqueue(peerMessage, countedAs: nil)
         case .dropped: break
-        case .declined(let answer, let node, let sender): services.send(answer, to: node, loop: sender, from: index)
+        case .declined(let answer, let node, let sender):
+            services.send(answer, to: node, loop: sender, from: index, as: nil)
         case .replaced(let failure):
             run { [requests] loop in
                 loop.peerMessages.deliver(failure, on: loop) { requests.release(failure: failure) }
@@ -162,7 +163,7 @@ package final class FrontPort: MailboxReader {
         case .declined(let answer, let node, let sender):
             run { [requests] loop in
                 if let kind { requests.release(kind) }
-                loop.services.send(answer, to: node, loop: sender, from: loop.index)
+                loop.services.send(answer, to: node, loop: sender, from: loop.index, as: nil)
             }
         }
     }

@@ -78,7 +78,9 @@ extension Engine: NodeServices {
         control.confirmAnnouncements(loop: loop, id: allocateInterestID(), confirmed: confirmed)
     }
 
-    package func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {
+    package func send(
+        _ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int, as traffic: ClientTraffic?
+    ) {
         if node == identity.id {
             // Ignore messages for loops that do not exist.
             loops[loop]?.deliver(peerMessage, answeringThrough: self)
@@ -87,7 +89,8 @@ extension Engine: NodeServices {
                 to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
                 mayUseReserve: peerMessage.mayUseReserve, isHandover: peerMessage.isHandover,
                 outlastsOutage: peerMessage.outlastsOutage, skipsQueue: peerMessage.skipsQueue,
-                series: peerMessage.series, peerMessage.encoded)
+                series: peerMessage.series, user: traffic?.user, deadline: traffic?.deadline ?? .distantFuture,
+                peerMessage.encoded)
             if !control.send(peerMessage, in: envelope) { loops[sender]?.returnUndelivered(peerMessage) }
         }
     }

@@ -54,9 +54,9 @@ package protocol NodeServices: Sendable {
     /// Sends a message to an event loop on this node or on a peer. The target loop receives it in
     /// ``FrontPort/deliver(_:)``. A message that cannot be sent goes back to the sender's
     /// ``FrontPort/returnUndelivered(_:)``, if its ``ReturnPolicy`` asks for that.
-    func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int)
+    func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int, as traffic: ClientTraffic?)
 
-    /// Calls `done` when the control plane has processed all earlier calls of ``send(_:to:loop:from:)``. It does not
+    /// Calls `done` when the control plane has processed all earlier calls of ``send(_:to:loop:from:as:)``. It does not
     /// wait for peers to receive the messages.
     func afterSending(_ done: @escaping @Sendable () -> Void)
 

@@ -45,7 +45,7 @@ final class WebhookDriver {
             switch effect {
             case .post(let request): post(request)
             case .tell(let nodes, let done):
-                for node in nodes { loop.services.send(.webhooksDone(done), to: node, loop: 0, from: 0) }
+                for node in nodes { loop.services.send(.webhooksDone(done), to: node, loop: 0, from: 0, as: nil) }
             case .delivered(let count): loop.counters[.webhooksDelivered] += UInt64(count)
             case .dropped(let count): loop.counters[.webhooksDropped] += UInt64(count)
             }

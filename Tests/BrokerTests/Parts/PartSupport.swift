@@ -40,7 +40,7 @@ extension Words {
         case .reply(let connection, _, let reply): "\(connection.index) \(of(reply))"
         case .notify(let connection, let notice): "\(connection.index) \(of(notice))"
         case .announce(let changes): changes.map { of($0) }.joined(separator: ", ")
-        case .peerMessage(let peerMessage, let node, _): "\(of(peerMessage)) to node \(node.rawValue)"
+        case .peerMessage(let peerMessage, let node, _, _): "\(of(peerMessage)) to node \(node.rawValue)"
         case .interest(_, let added, let removed):
             (added.map { "add \($0)" } + removed.map { "remove \($0)" }).joined(separator: ", ")
         case .confirmAnnouncements: "confirm announcements"
@@ -78,7 +78,7 @@ extension Turn {
     /// The peer messages among the effects, with their destinations.
     var peerMessages: [(message: PeerMessage, node: UInt64, loop: Int)] {
         effects.compactMap {
-            guard case .peerMessage(let message, let node, let loop) = $0 else { return nil }
+            guard case .peerMessage(let message, let node, let loop, _) = $0 else { return nil }
             return (message, node.rawValue, loop)
         }
     }

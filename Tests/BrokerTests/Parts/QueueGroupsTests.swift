@@ -43,7 +43,7 @@ struct QueueGroupsTests {
 
     private func work(in turn: Turn) -> [GroupDelivery] {
         turn.effects.compactMap { effect in
-            guard case .peerMessage(.work(let work), _, _) = effect else { return nil }
+            guard case .peerMessage(.work(let work), _, _, _) = effect else { return nil }
             return work
         }
     }

@@ -33,7 +33,7 @@ struct RequestRouterTests {
 
     private func requests(in turn: Turn) -> [RoutedRequest] {
         turn.effects.compactMap { effect in
-            guard case .peerMessage(.request(let request), _, _) = effect else { return nil }
+            guard case .peerMessage(.request(let request), _, _, _) = effect else { return nil }
             return request
         }
     }
@@ -45,7 +45,7 @@ struct RequestRouterTests {
         var turn = Turn()
         router.ask(ask(), permissions: permissions(1), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         if isQueued { router.responderChanged(responder("x"), &sessions, &turn) }
-        for case .peerMessage(.unanswered(let id, let reason, let session), _, _) in turn.effects {
+        for case .peerMessage(.unanswered(let id, let reason, let session), _, _, _) in turn.effects {
             router.unanswered(id, reason, from: session, avoiding: Peers(), &sessions, &turn)
         }
         #expect(turn.words.last?.hasPrefix(isQueued ? "request for x" : "1 refused NO_RESPONDER") == true)
@@ -109,6 +109,33 @@ struct RequestRouterTests {
         router.ask(ask(), permissions: permissions(1), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
         router.closed(slots[0], &sessions, &turn)
         #expect(turn.words.last == "withdrawn from x to node 2" && turn.nextDeadline > .zero)
+    }
+
+    @Test("are queued for the requester's user in both directions, so that their messages stay in order")
+    func traffic() {
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
+        var (sessions, slots) = sessions(2)
+        var turn = Turn()
+        router.responderChanged(responder("x"), &sessions, &turn)
+        router.ask(ask(), permissions: permissions(1), .named("1"), slots[1], avoiding: Peers(), &sessions, &turn)
+        router.closed(slots[1], &sessions, &turn)
+        router.activateResponder(service, generation: 1, Participant(1), &turn)
+        let request = RoutedRequest(
+            id: RequestID(origin: TestLedger.origin(2), loop: 0, number: 7), connection: .number(1), session: "s1",
+            topic: service, user: "bob", timeout: .seconds(1), payload: Array("1".utf8))
+        router.deliverToResponder(request, under: permissions(1), &sessions, &turn)
+        for case .notify(_, .request(let notice)) in turn.effects {
+            let part = Command.RequestReply(replyTo: notice.replyTo, payload: Array("1".utf8), isLast: false)
+            router.reply(part, .named("2"), Participant(1), &turn)
+        }
+        router.unregisterResponder(service, Participant(1), &turn)
+        var traffic: [ClientTraffic?] = []
+        for case .peerMessage(_, _, _, let each) in turn.effects { traffic.append(each) }
+        let users: [NameHash?] = ["alice", "alice", "bob", "bob"].map { NameHash(of: $0) }
+        #expect(traffic.map { $0?.user } == users)
+        let (now, second) = (turn.now.monotonic, Duration.seconds(1))
+        let deadlines: [MonotonicTime?] = [now + ask().timeout, .distantFuture, now + second, now + second]
+        #expect(traffic.map { $0?.deadline } == deadlines)
     }
 
     @Test("are not shown to a responder whose subscription is not live")

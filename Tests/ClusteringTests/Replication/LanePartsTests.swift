@@ -236,7 +236,7 @@ struct EnvelopeQueueTests {
         let accepted = [6, 5, 4, 1].map { queue.append(envelope(bytes: $0), limit: 10) }
         #expect(accepted == [true, false, true, false])
         var frame = FrameBody(version: WireVersions.spoken.highest, frameLimit: 1 << 21)
-        queue.fill(&frame)
+        queue.fill(&frame, at: .zero)
         let hasRoom = queue.append(envelope(bytes: 10), limit: 10)
         #expect(hasRoom && !frame.isEmpty)
     }

@@ -206,7 +206,7 @@ final class LoneNode: NodeServices {
 
     func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void) { confirmed() }
 
-    func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {}
+    func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int, as traffic: ClientTraffic?) {}
 
     func afterSending(_ done: @escaping @Sendable () -> Void) { done() }
 

@@ -335,8 +335,8 @@ final class VirtualLoop {
         case .confirmAnnouncements(let id):
             interests[id.rawValue] = id
             process.post(.confirmAnnouncements(loop: index, id: id.rawValue))
-        case .peerMessage(let peerMessage, let node, let loop):
-            process.send(peerMessage, to: node, loop: loop, from: index)
+        case .peerMessage(let peerMessage, let node, let loop, let traffic):
+            process.send(peerMessage, to: node, loop: loop, from: index, as: traffic)
         case .retryRequests: break  // This loop retries in every step.
         case .confirmSending:
             process.after(.zero) { [weak self] in

@@ -122,7 +122,7 @@ package final class VirtualProcess {
     }
 
     /// Sends a peer message to an event loop of any node, encoded as in the real node.
-    func send(_ peerMessage: PeerMessage, to peer: NodeID, loop: Int, from sender: Int) {
+    func send(_ peerMessage: PeerMessage, to peer: NodeID, loop: Int, from sender: Int, as traffic: ClientTraffic?) {
         if peer == node.id { return front?.deliver(peerMessage, loop: loop) ?? () }
         post(
             .peerMessage(
@@ -130,7 +130,7 @@ package final class VirtualProcess {
                     to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy,
                     mayUseReserve: peerMessage.mayUseReserve, isHandover: peerMessage.isHandover,
                     outlastsOutage: peerMessage.outlastsOutage, skipsQueue: peerMessage.skipsQueue,
-                    peerMessage.encoded)))
+                    user: traffic?.user, deadline: traffic?.deadline ?? .distantFuture, peerMessage.encoded)))
     }
 
     /// Registers filters of an event loop without any client.

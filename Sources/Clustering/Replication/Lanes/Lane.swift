@@ -246,43 +246,45 @@ struct Lane {
     /// 4. messages for the peer's event loops
     /// 5. data that was read from the log or a ring buffer
     /// 6. this node's newest records
-    mutating func fill(_ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords) {
+    mutating func fill(
+        _ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords, at now: MonotonicTime
+    ) {
         while !body.isFull, let item = control.first {
             body.append(item)
             told.sent(item, in: window.nextSequence)
             control.removeFirst()
         }
         if !told.isSendingFirstList, presence.givesWay() {
-            fillAfterPresence(&body, from: tail, encoded: &encoded)
+            fillAfterPresence(&body, from: tail, encoded: &encoded, at: now)
             if !body.isEmpty { return }
         }
         presence.fill(&body, frame: window.nextSequence, told: &told)
         if told.owesPresence, !body.isEmpty { return }
-        fillAfterPresence(&body, from: tail, encoded: &encoded)
+        fillAfterPresence(&body, from: tail, encoded: &encoded, at: now)
     }
 
     private mutating func fillAfterPresence(
-        _ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords
+        _ body: inout FrameBody, from tail: RecordTail, encoded: inout EncodedRecords, at now: MonotonicTime
     ) {
         corrections.fill(&body, frame: window.nextSequence)
         while let part = ownInterest.moveNext(into: &body, of: window) { told.sent(part, in: window.nextSequence) }
         // A frame is normally filled with peer messages first, and then with log records. But after peer messages have
         // filled a frame, as many bytes of records go first. Otherwise a flood of peer messages could stop replication.
         let recordsGoFirst = bytesOwedToRecords > 0
-        if !recordsGoFirst { fillWithPeerMessages(&body) }
+        if !recordsGoFirst { fillWithPeerMessages(&body, at: now) }
         let sizeBefore = body.bytes.count
         if push.fill(&body, from: tail, encoded: &encoded, interest: &interest) {
             window.passedOver(through: push.through)
         }
         guard recordsGoFirst else { return }
         bytesOwedToRecords -= body.bytes.count - sizeBefore
-        if control.isEmpty { fillWithPeerMessages(&body) }
+        if control.isEmpty { fillWithPeerMessages(&body, at: now) }
     }
 
-    private mutating func fillWithPeerMessages(_ body: inout FrameBody) {
+    private mutating func fillWithPeerMessages(_ body: inout FrameBody, at now: MonotonicTime) {
         guard !body.isFull else { return }
         let sizeBefore = body.bytes.count
-        peerMessages.fill(&body)
+        peerMessages.fill(&body, at: now)
         bytesOwedToRecords = body.isFull ? body.bytes.count - sizeBefore : 0
     }
 

@@ -20,12 +20,14 @@ final class LoopPeerMessages {
 
     /// Sends a message to the event loop `index` of a node. If too much is waiting to be sent, the shard gets the
     /// message back.
-    func send(_ message: PeerMessage, to node: NodeID, loop index: Int, from loop: FrontLoop) {
+    func send(
+        _ message: PeerMessage, to node: NodeID, loop index: Int, as traffic: ClientTraffic?, from loop: FrontLoop
+    ) {
         if case .reply(_, let payload, _, _) = message { loop.queuedReplies.add(payload) }
         guard node == loop.ledger.origin.node || outgoingPayloads.admit(message, to: node) else {
             return loop.port.run { $0.peerMessages.returnUndelivered(message, refusedFor: node, on: $0) }
         }
-        loop.services.send(message, to: node, loop: index, from: loop.index)
+        loop.services.send(message, to: node, loop: index, from: loop.index, as: traffic)
         confirmOutgoingPayloads(on: loop)
     }
 
@@ -98,7 +100,7 @@ final class LoopPeerMessages {
         case .queued: return
         case .declined(let answer, let node, let index):
             loop.counters[.groupMessagesDeclined] += 1
-            loop.services.send(answer, to: node, loop: index, from: loop.index)
+            loop.services.send(answer, to: node, loop: index, from: loop.index, as: nil)
         case .dropped: loop.counters[.groupAnswersDropped] += 1
         }
         loop.warn(.groupInboxFull)
