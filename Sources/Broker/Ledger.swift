@@ -107,6 +107,9 @@ package protocol Ledger: AnyObject {
     /// Whether replication is behind because the network is slow. This is one cause of ``hasWriteBacklog``.
     var isNetworkSaturated: Bool { get }
 
+    /// Lets `body` use the node's ``PublishShares/ofNetwork``, which all event loops have in common.
+    func withNetworkShares(_ body: (inout PublishShares) -> Void)
+
     /// Whether the node is so far above its memory limit that it refuses new messages.
     var isOutOfMemory: Bool { get }
 
@@ -240,7 +243,10 @@ extension Ledger {
     /// By default, publishers never wait.
     package var hasWriteBacklog: Bool { false }
 
+    /// By default, a node has no network, and so no shares of it.
     package var isNetworkSaturated: Bool { false }
+
+    package func withNetworkShares(_ body: (inout PublishShares) -> Void) {}
 
     /// By default, a node has no memory limit.
     package var isOutOfMemory: Bool { false }

@@ -108,8 +108,8 @@ package struct ControlPlane {
     /// See ``Replication/needsBackpressure``. It is `mutating` for the same reason as ``hasLanes()``.
     package mutating func needsBackpressure() -> Bool { replication.needsBackpressure }
 
-    /// See ``Replication/isNetworkSaturated``. It is `mutating` for the same reason as ``hasLanes()``.
-    package mutating func isNetworkSaturated() -> Bool { replication.isNetworkSaturated }
+    /// See ``NetworkRoom/bytes``. It is `mutating` for the same reason as ``hasLanes()``.
+    package mutating func networkRoom() -> Int { replication.networkRoom.bytes }
 
     /// See ``Replication/renewLease(from:at:)``.
     package mutating func renewLease(from start: MonotonicTime, at now: MonotonicTime) -> MonotonicTime {

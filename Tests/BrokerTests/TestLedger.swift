@@ -223,10 +223,16 @@ final class TestLedger: Ledger {
         }
     }
 
+    private var networkShares = PublishShares.ofNetwork
+
+    func withNetworkShares(_ body: (inout PublishShares) -> Void) { body(&networkShares) }
+
     /// Simulates changes that arrive just after the shard has read ``lastTopicChange``.
     var hidesTopicChanges = false
 
     var hasTopicChangeBacklog = false
+    var hasWriteBacklog = false
+    var isNetworkSaturated = false
     var isOutOfMemory = false
     var peerShortage: UInt64?
     /// Whether all users have used up what they may add in a shortage of memory.

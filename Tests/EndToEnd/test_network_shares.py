@@ -58,3 +58,23 @@ def test_requests_that_time_out_in_the_queue_are_not_sent(clients):
     while next_request(responder)["data"] != "end":
         count += 1
     assert count < 15
+
+
+def test_a_flood_of_large_messages_does_not_pile_up_ahead_of_other_records(held_up, clients):
+    cluster, _ = held_up
+    reader, _, eve = clients
+
+    def replicated():
+        count = sum(reader.subscribe("films")["cursor"].values())
+        reader.ask("unsubscribe", topicName="films")
+        return count
+
+    eve.create("films")
+    # The node learns that the network is slow.
+    eve.replicate("films", LARGE)
+    backlogs = []
+    for published in range(2, 10):
+        eve.publish("films", LARGE)
+        backlogs.append(published - replicated())
+    # A busy machine can make the nodes reconnect, which suspends the backpressure.
+    assert sorted(backlogs)[len(backlogs) // 2] <= 1, backlogs

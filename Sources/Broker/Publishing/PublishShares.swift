@@ -1,82 +1,98 @@
 import Model
 
-/// Decides who may still publish on an event loop while the node applies backpressure (``Ledger/hasWriteBacklog``).
+/// Decides who may still publish while the node applies backpressure (``Ledger/hasWriteBacklog``).
 ///
-/// Each user has a share of 1 MiB a second, so most users never wait. When the share is used up, the user's
+/// Each user has a share of bytes for each second, so most users never wait. When the share is used up, the user's
 /// connections can still publish a little from a reserve. This matters because all anonymous clients are one user.
-///
-/// A slow network cannot carry even these shares. So they are halved after each second in which the network stays
-/// saturated, down to 64 KiB, and doubled again after any other second. The reserve keeps its size.
-package struct PublishShares {
-    /// The full size of a user's share, and also of the reserve.
-    private static let userBytes = 1 << 20
-    /// How much of the reserve one connection may take.
-    private static let connectionBytes = 16 << 10
-    private static let maximumHalvings = 4
+package struct PublishShares: Sendable {
+    /// The connection that publishes a message.
+    package struct Sender: Hashable, Sendable {
+        fileprivate let user: NameHash
+        private let connection: ConnectionID
+        private let loop: Int
+
+        package init(user: String, connection: ConnectionID, loop: Int) {
+            self.user = NameHash(of: user)
+            self.connection = connection
+            self.loop = loop
+        }
+    }
 
     private struct Usage {
+        /// The bytes taken from the share, minus the savings from earlier seconds.
         var share = 0
         var reserve = 0
+        /// Whether one of the user's messages had to wait.
+        var isWaiting = false
     }
 
-    /// What users have published in the current second, plus their debts from earlier seconds.
+    /// A user's share on a saturated network, in bytes per second.
+    static let networkBytes = 128 << 10
+
+    /// The shares of one event loop: 1 MiB a second. A user's last message can exceed the share.
+    package static var ofLoop: PublishShares { PublishShares(userBytes: 1 << 20, allowsOverdraft: true) }
+
+    /// The shares of the whole node while its network is saturated (``Ledger/isNetworkSaturated``): 128 KiB a second.
+    ///
+    /// One large message can occupy such a network for seconds. So it must wait until its user has saved enough.
+    package static var ofNetwork: PublishShares { PublishShares(userBytes: networkBytes, allowsOverdraft: false) }
+
+    /// The size of a user's share, and also of the reserve.
+    private let userBytes: Int
+    private let allowsOverdraft: Bool
+    /// What users have published in the current second.
     private var users: [NameHash: Usage] = [:]
     /// What connections have taken from the reserves in the current second.
-    private var connections: [ConnectionID: Int] = [:]
+    private var connections: [Sender: Int] = [:]
     private var secondEnds = MonotonicTime.zero
 
-    private var halvings = 0
-    /// Whether the network was saturated at the latest check.
-    private var isSaturated = false
-    /// Whether it was saturated at every check of the current second.
-    private var hasStayedSaturated = false
-
-    package init() {}
-
-    private var shareBytes: Int { Self.userBytes >> halvings }
-
-    /// Notes the state of the network (``Ledger/isNetworkSaturated``). Call it before ``allows(_:from:on:at:)``, and
-    /// also now and then while there is no backpressure.
-    package mutating func advance(to now: MonotonicTime, isNetworkSaturated: Bool) {
-        isSaturated = isNetworkSaturated
-        if !isSaturated { hasStayedSaturated = false }
-        if secondEnds <= now { startSecond(at: now) }
+    private init(userBytes: Int, allowsOverdraft: Bool) {
+        self.userBytes = userBytes
+        self.allowsOverdraft = allowsOverdraft
     }
 
-    private mutating func startSecond(at now: MonotonicTime) {
-        // A longer pause would change nothing, because the shares are back at their full size by then.
-        let seconds = 1 + min(Self.maximumHalvings, Int(clamping: (now - secondEnds).components.seconds))
-        let paidBytes: Int = shareBytes * seconds
-        let mustShrink: Bool = hasStayedSaturated && seconds == 1
-        halvings = mustShrink ? min(halvings + 1, Self.maximumHalvings) : max(0, halvings - seconds)
-        if halvings > 0 {
-            // Keep the debts. Otherwise one large message would pass every second, however small the share is.
-            users = users.compactMapValues { $0.share > paidBytes ? Usage(share: $0.share - paidBytes) : nil }
-        } else {
-            users = [:]
-        }
-        (connections, secondEnds, hasStayedSaturated) = ([:], now + .seconds(1), isSaturated)
-    }
+    /// How much of the reserve one connection may take.
+    private var connectionBytes: Int { userBytes / 64 }
 
-    /// Whether a message may be published now. A user's last message can exceed the share, so every size gets through.
-    package func allows(_ bytes: Int, from user: String, on connection: ConnectionID, at now: MonotonicTime) -> Bool {
-        guard now < secondEnds, let usage = users[NameHash(of: user)], usage.share >= shareBytes else {
-            return true
-        }
-        return usage.reserve < Self.userBytes && connections[connection, default: 0] + bytes <= Self.connectionBytes
+    /// Whether a message may be published now. If not, its user saves the rest of the share for the next second.
+    package mutating func allows(_ bytes: Int, from sender: Sender, at now: MonotonicTime) -> Bool {
+        advance(to: now)
+        let usage: Usage = users[sender.user] ?? Usage()
+        if fitsShare(bytes, after: usage) { return true }
+        if usage.reserve < userBytes, connections[sender, default: 0] + bytes <= connectionBytes { return true }
+        users[sender.user, default: Usage()].isWaiting = true
+        return false
     }
 
     /// Counts a message that was published.
-    package mutating func charge(_ bytes: Int, to user: String, on connection: ConnectionID, at now: MonotonicTime) {
-        if secondEnds <= now { startSecond(at: now) }
-        let key = NameHash(of: user)
-        var usage = users[key] ?? Usage()
-        if usage.share < shareBytes {
+    package mutating func charge(_ bytes: Int, to sender: Sender, at now: MonotonicTime) {
+        advance(to: now)
+        var usage: Usage = users[sender.user] ?? Usage()
+        // A message can be a little larger than it seemed to `allows`. It must not keep its savings for that reason.
+        if fitsShare(bytes, after: usage) || (usage.share < userBytes && bytes > connectionBytes) {
             usage.share += bytes
         } else {
             usage.reserve += bytes
-            connections[connection, default: 0] += bytes
+            connections[sender, default: 0] += bytes
         }
-        users[key] = usage
+        users[sender.user] = usage
+    }
+
+    /// Takes away a user's savings. Call it when the user has published a large message without needing the share.
+    package mutating func dropSavings(of sender: Sender) {
+        if let share = users[sender.user]?.share, share < 0 { users[sender.user]?.share = 0 }
+    }
+
+    private func fitsShare(_ bytes: Int, after usage: Usage) -> Bool {
+        allowsOverdraft ? usage.share < userBytes : usage.share + bytes <= userBytes
+    }
+
+    private mutating func advance(to now: MonotonicTime) {
+        guard secondEnds <= now else { return }
+        // Only users who keep waiting keep their savings. So nobody can save more than the size of one message.
+        if secondEnds + .seconds(1) <= now { users = [:] }
+        let earned: Int = userBytes
+        users = users.compactMapValues { $0.isWaiting && $0.share < earned ? Usage(share: $0.share - earned) : nil }
+        (connections, secondEnds) = ([:], now + .seconds(1))
     }
 }

@@ -12,7 +12,9 @@ final class Publisher {
     private let deliverer: Deliverer
     /// An empty batch whose memory is ready for reuse.
     private var spareBatch = PublishBatch()
-    private var shares = PublishShares()
+    private var shares = PublishShares.ofLoop
+    /// Whether the network was saturated when this loop last found a write backlog.
+    private var isNetworkSaturated = false
     /// How many bytes clients may publish before this loop checks for a write backlog again.
     private var credit = Publisher.bytesPerCheck
 
@@ -47,13 +49,14 @@ final class Publisher {
     func mustWait(
         _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
     ) -> Bool {
-        if credit > 0 { return false }
-        let hasCredit = renewCredit(&batch, &turn)
-        shares.advance(to: turn.now.monotonic, isNetworkSaturated: !hasCredit && context.ledger.isNetworkSaturated)
-        if hasCredit { return false }
-        let isAllowed = shares.allows(
-            publish.recordBytes, from: context.sessions[sessionIndex].principal.user,
-            on: context.sessions[sessionIndex].connection, at: turn.now.monotonic)
+        let bytes: Int = publish.recordBytes
+        if credit >= bytes || renewCredit(&batch, &turn) { return false }
+        (credit, isNetworkSaturated) = (0, context.ledger.isNetworkSaturated)
+        let (sender, now) = (makeSender(for: sessionIndex), turn.now.monotonic)
+        var isAllowed: Bool = shares.allows(bytes, from: sender, at: now)
+        if isAllowed, isNetworkSaturated {
+            context.ledger.withNetworkShares { isAllowed = $0.allows(bytes, from: sender, at: now) }
+        }
         if !isAllowed { context.counters[.postponedPublishes] += 1 }
         return !isAllowed
     }
@@ -75,15 +78,24 @@ final class Publisher {
         return true
     }
 
-    /// Takes a message's bytes from the credit, or from its user's share if there is no credit.
+    /// Takes a message's bytes from the credit, or from its user's shares if there is no credit.
     private func charge(_ bytes: Int, to sessionIndex: SessionIndex, at now: MonotonicTime) {
         if credit > 0 {
             credit -= bytes
+            guard bytes > PublishShares.networkBytes else { return }
+            let sender: PublishShares.Sender = makeSender(for: sessionIndex)
+            context.ledger.withNetworkShares { $0.dropSavings(of: sender) }
         } else {
-            shares.charge(
-                bytes, to: context.sessions[sessionIndex].principal.user,
-                on: context.sessions[sessionIndex].connection, at: now)
+            let sender: PublishShares.Sender = makeSender(for: sessionIndex)
+            shares.charge(bytes, to: sender, at: now)
+            if isNetworkSaturated { context.ledger.withNetworkShares { $0.charge(bytes, to: sender, at: now) } }
         }
+    }
+
+    private func makeSender(for sessionIndex: SessionIndex) -> PublishShares.Sender {
+        PublishShares.Sender(
+            user: context.sessions[sessionIndex].principal.user, connection: context.sessions[sessionIndex].connection,
+            loop: context.location.loop)
     }
 
     /// Checks a publish and adds it to the batch.

@@ -20,6 +20,7 @@ extension Replication {
             lanes[index].inbound.advance(to: turn.now)
             if lanes[index].inbound.owesAcknowledgement { sendUnsequenced([], on: index, in: &turn) }
         }
+        updateNetworkRoom(at: turn.now)
         countReplicas(in: &turn)
     }
 
@@ -31,6 +32,7 @@ extension Replication {
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].markPulseSentIfDue(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
+        lanes[index].window.shrinkIfLate(at: turn.now)
         resend(index, in: &turn)
         if lanes[index].needsConnection(after: settings.cycleInterval, at: turn.now) { reconnect(index, in: &turn) }
         if lanes[index].epoch != nil { lanes[index].told.announceSubscribers(subscribers.version) }

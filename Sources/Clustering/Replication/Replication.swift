@@ -27,6 +27,7 @@ package struct Replication {
     var memoryReports = MemoryReports()
     var brokenSeries = BrokenSeries()
     private var replicated: ReplicatedCount
+    package private(set) var networkRoom = NetworkRoom()
     private var endedRuns = EndedRunAgreement()
     /// The peers that the membership protocol considers alive.
     private(set) var living: Set<NodeID> = []
@@ -520,10 +521,12 @@ package struct Replication {
         return SendBacklog.needsBackpressure(states, peersNeeded: replicated.peersNeeded)
     }
 
-    /// Whether a majority needs a peer that is behind and receives less than a send window in half a second.
-    package var isNetworkSaturated: Bool {
-        let states = lanes.indices.lazy.map { [lanes, settings] in lanes[$0].networkBacklogState(settings) }
-        return SendBacklog.needsBackpressure(states, peersNeeded: replicated.peersNeeded)
+    /// Updates ``networkRoom``. Call it after the lanes have updated their backlogs.
+    mutating func updateNetworkRoom(at now: MonotonicTime) {
+        let (hasBacklog, peersNeeded) = (needsBackpressure, replicated.peersNeeded)
+        guard hasBacklog || networkRoom.needsUpdates(at: now) else { return }
+        let rooms: [Int] = lanes.indices.compactMap { lanes[$0].networkRoom(settings) }
+        networkRoom.update(rooms: rooms, peersNeeded: peersNeeded, hasBacklog: hasBacklog, at: now)
     }
 
     /// How far this node has synced each writer's records to disk.

@@ -85,8 +85,8 @@ package final class ControlDriver: Sendable {
         var drainedRecordBytes = 0
         /// A copy of ``Replication/needsBackpressure``.
         var hasSendBacklog = false
-        /// A copy of ``Replication/isNetworkSaturated``.
-        var isNetworkSaturated = false
+        /// A copy of ``NetworkRoom/bytes``.
+        var networkRoom = Int.max
         /// The size of the other inputs.
         var backlog: ControlBacklog
         /// When the loop last began to process the inbox.
@@ -106,6 +106,9 @@ package final class ControlDriver: Sendable {
         }
 
         var isEmpty: Bool { inputs.isEmpty && records.isEmpty && syncedThrough == nil }
+
+        /// The size of the records that `hasSendBacklog` and `networkRoom` do not include yet.
+        var newRecordBytes: Int { recordBytes + drainedRecordBytes }
 
         mutating func append(sequenced batch: [Sequenced]) {
             if records.isEmpty { records = batch } else { records += batch }
@@ -216,11 +219,11 @@ package final class ControlDriver: Sendable {
 
     /// Whether records pile up in the inbox, or on their way to the peers.
     var hasRecordBacklog: Bool {
-        inbox.withLock { $0.hasSendBacklog || $0.recordBytes + $0.drainedRecordBytes > Inbox.backpressureBytes }
+        inbox.withLock { $0.hasSendBacklog || $0.newRecordBytes > min(Inbox.backpressureBytes, $0.networkRoom) }
     }
 
-    /// See ``Replication/isNetworkSaturated``.
-    var isNetworkSaturated: Bool { inbox.withLock { $0.isNetworkSaturated } }
+    /// Whether the records exceed the ``NetworkRoom``.
+    var isNetworkSaturated: Bool { inbox.withLock { $0.newRecordBytes > $0.networkRoom } }
 
     /// Whether the control plane is stalled, or the registry has not caught up since a stall.
     var isFenced: Bool {
@@ -461,11 +464,11 @@ package final class ControlDriver: Sendable {
     private func shareLaneState(_ core: Core) {
         let hasLanes = core.plane.hasLanes()
         let hasSendBacklog = core.plane.needsBackpressure()
-        let isNetworkSaturated = hasSendBacklog && core.plane.isNetworkSaturated()
+        let networkRoom = core.plane.networkRoom()
         let isLate = inbox.withLock { inbox in
             inbox.hasLanes = hasLanes
             inbox.hasSendBacklog = hasSendBacklog
-            inbox.isNetworkSaturated = isNetworkSaturated
+            inbox.networkRoom = networkRoom
             inbox.drainedRecordBytes = 0
             return inbox.requestWake(if: hasLanes && !inbox.isEmpty)
         }

@@ -71,6 +71,8 @@ package final class SharedLedger: Sendable {
     let isShortOfMemory = Atomic(false)
     /// See ``LogObserver/isFarAboveMemoryLimit``.
     let isFarAboveMemoryLimit = Atomic(false)
+    /// See ``Ledger/withNetworkShares(_:)``.
+    let networkShares = Mutex(PublishShares.ofNetwork)
 
     /// How often the settings of one owner's topics may change while the disk is full. Further changes are refused.
     private static let fullDiskChangeLimit = 1_000
@@ -547,6 +549,10 @@ package final class LoopLedger: Ledger, Sendable {
     package var hasWriteBacklog: Bool { shared.hasWriteBacklog }
 
     package var isNetworkSaturated: Bool { shared.isNetworkSaturated }
+
+    package func withNetworkShares(_ body: (inout PublishShares) -> Void) {
+        shared.networkShares.withLock { body(&$0) }
+    }
 
     package var isOutOfMemory: Bool { shared.read { $0.memoryPressure == .critical } }
 

@@ -6,12 +6,13 @@ import Testing
 struct PublishSharesTests {
     /// Publishes until a message must wait, and returns how many did not.
     private func fill(
-        _ shares: inout PublishShares, bytes: Int, user: String = "eve", connection: UInt32 = 0,
+        _ shares: inout PublishShares, bytes: Int, user: String = "eve", connection: UInt32 = 0, loop: Int = 0,
         at now: MonotonicTime = .zero
     ) -> Int {
+        let sender = PublishShares.Sender(user: user, connection: .number(connection), loop: loop)
         var count = 0
-        while count < 10_000, shares.allows(bytes, from: user, on: .number(connection), at: now) {
-            shares.charge(bytes, to: user, on: .number(connection), at: now)
+        while count < 10_000, shares.allows(bytes, from: sender, at: now) {
+            shares.charge(bytes, to: sender, at: now)
             count += 1
         }
         return count
@@ -19,7 +20,7 @@ struct PublishSharesTests {
 
     @Test("give each user 1 MiB a second, on all connections together")
     func users() {
-        var shares = PublishShares()
+        var shares = PublishShares.ofLoop
         let counts: [Int] = [
             fill(&shares, bytes: 64 << 10), fill(&shares, bytes: 64 << 10, connection: 1),
             fill(&shares, bytes: 64 << 10, user: "ann", connection: 2),
@@ -28,55 +29,56 @@ struct PublishSharesTests {
         #expect(counts == [16, 0, 16, 16])
     }
 
-    @Test("shrink to 64 KiB while the network stays saturated, and grow again afterwards")
+    @Test("give each user 128 KiB a second of a saturated network, on all event loops together")
     func slowNetwork() {
-        var shares = PublishShares()
-        let counts: [Int] = (0..<10).map { second in
-            let now: MonotonicTime = .after(.seconds(second))
-            shares.advance(to: now, isNetworkSaturated: second < 6)
-            return fill(&shares, bytes: 64 << 10, at: now)
-        }
-        #expect(counts == [16, 8, 4, 2, 1, 1, 2, 4, 8, 16])
+        var shares = PublishShares.ofNetwork
+        let counts: [Int] = [
+            fill(&shares, bytes: 32 << 10), fill(&shares, bytes: 32 << 10, loop: 1),
+            fill(&shares, bytes: 1 << 10), fill(&shares, bytes: 1 << 10, loop: 1),
+            fill(&shares, bytes: 32 << 10, user: "ann", connection: 2),
+        ]
+        #expect(counts == [4, 0, 2, 2, 4])
     }
 
-    @Test("make a user pay off large messages while they are reduced, and leave other users their share")
-    func debts() {
-        var shares = PublishShares()
-        var (large, other) = (0, 0)
-        for second in 0..<30 {
-            let now: MonotonicTime = .after(.seconds(second))
-            shares.advance(to: now, isNetworkSaturated: true)
-            large += fill(&shares, bytes: 1 << 20, at: now)
-            if second >= 10 { other += fill(&shares, bytes: 32 << 10, user: "ann", connection: 1, at: now) }
-        }
-        #expect(large == 4, "the shares of 30 s add up to 3.5 MiB")
-        #expect(other == 40)
+    @Test("make a large message on a saturated network wait until its user has saved enough")
+    func savings() {
+        var shares = PublishShares.ofNetwork
+        let seconds: [Int] = (0..<20).filter { fill(&shares, bytes: 1 << 20, at: .after(.seconds($0))) > 0 }
+        #expect(seconds == [7, 15])
     }
 
-    @Test("are full again after a pause, even if the network is saturated before and after it")
-    func pause() {
-        var shares = PublishShares()
-        for second in [0, 1, 2, 3, 4, 3_600] { shares.advance(to: .after(.seconds(second)), isNetworkSaturated: true) }
-        let count: Int = fill(&shares, bytes: 64 << 10, at: .after(.seconds(3_600)))
-        #expect(count == 16)
+    @Test("lose their savings in a pause, or if the user gets through anyway", arguments: [false, true])
+    func lostSavings(pauses: Bool) {
+        var shares = PublishShares.ofNetwork
+        for second in 0..<7 { _ = fill(&shares, bytes: 1 << 20, at: .after(.seconds(second))) }
+        if !pauses { shares.dropSavings(of: PublishShares.Sender(user: "eve", connection: .number(3), loop: 1)) }
+        let count: Int = fill(&shares, bytes: 1 << 20, at: .after(.seconds(pauses ? 8 : 7)))
+        #expect(count == 0)
     }
 
-    @Test("keep their size if replication catches up in every second")
-    func fastNetwork() {
-        var shares = PublishShares()
-        let counts: [Int] = (0..<3).map { second in
-            let now: MonotonicTime = .after(.seconds(second))
-            shares.advance(to: now, isNetworkSaturated: true)
-            let count: Int = fill(&shares, bytes: 64 << 10, at: now)
-            shares.advance(to: now + .milliseconds(500), isNetworkSaturated: false)
-            return count
+    @Test("postpone only the large message on a saturated network, even if the loop has credit left")
+    func shard() {
+        let bench = Bench()
+        bench.create("films")
+        let client = bench.open(0)
+        func runs(bytes: Int) -> Bool {
+            let publish = Command.publish(.init(topic: topic("films"), payload: [UInt8](repeating: 49, count: bytes)))
+            let request = Request(reference: RequestReference(id: nil, method: "test"), command: publish)
+            var count = 0
+            bench.run { count = $0.execute([(client, request)], mayStopEarly: true, at: bench.now, into: &$1) }
+            return count == 1
         }
-        #expect(counts == [16, 16, 16])
+        #expect(runs(bytes: 1))
+        (bench.ledger.hasWriteBacklog, bench.ledger.isNetworkSaturated) = (true, true)
+        let saturated: [Bool] = [300_000, 100_000, 100_000, 1].map { runs(bytes: $0) }
+        #expect(saturated == [false, true, false, true])
+        bench.ledger.isNetworkSaturated = false
+        #expect(runs(bytes: 300_000))
     }
 
     @Test("let the other connections of a heavy user publish a little, up to a total")
     func reserve() {
-        var shares = PublishShares()
+        var shares = PublishShares.ofLoop
         let large = fill(&shares, bytes: 2 << 20)
         var counts: [Int] = []
         for connection: UInt32 in 1...65 { counts.append(fill(&shares, bytes: 1 << 10, connection: connection)) }

@@ -151,7 +151,7 @@ struct LaneEnd {
     }
 
     /// Creates a disk topic, and writes and syncs messages of 1 KB.
-    mutating func publishKilobytes(_ count: Int) throws {
+    mutating func publishKilobytes(_ count: Int, each kilobytes: Int = 1) throws {
         let topic = try TopicName("orders")
         write { sequencer, wall, batch in
             _ = sequencer.create(
@@ -159,7 +159,7 @@ struct LaneEnd {
                 into: &batch)
             let draft = Draft(
                 topic: topic, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
-                payload: [UInt8](repeating: 48, count: 1_000))
+                payload: [UInt8](repeating: 48, count: kilobytes * 1_000))
             for _ in 0..<count { _ = sequencer.publish(draft, at: wall, into: &batch) }
         }
         sync()

@@ -50,9 +50,58 @@ struct SendBacklogTests {
         let now = MonotonicTime.zero + .milliseconds(milliseconds)
         bench.deliverRight(at: now) { $0 >= 4 }
         bench.deliverLeft(at: now)
-        let (waits, result) = (bench.left.replication.needsBackpressure, bench.left.replication.isNetworkSaturated)
+        let (waits, result) = (bench.left.replication.needsBackpressure, bench.left.replication.networkRoom.bytes < 0)
         #expect(waits)
         #expect(result == isSaturated)
+    }
+
+    @Test("includes the records in flight")
+    func inFlight() throws {
+        var bench = try LaneBench.flooded()
+        bench.runUntilIdle()
+        var rooms: [Int] = []
+        // The first slow delivery shrinks the window. The second record is sent at once, but exceeds that window.
+        for second in [2, 4] {
+            try bench.left.publishKilobytes(1, each: 900)
+            rooms.append(bench.left.replication.networkRoom.bytes)
+            bench.deliverRight(at: time(second))
+            bench.deliverLeft(at: time(second))
+        }
+        rooms.append(bench.left.replication.networkRoom.bytes)
+        #expect(rooms == [.max, -1, 512 << 10])
+    }
+
+    @Test("counts as a saturated network if only a few bytes were fast, or before a late frame is acknowledged")
+    func earlySaturation() throws {
+        var bench = try LaneBench.flooded()
+        var rooms: [Int] = [bench.left.replication.networkRoom.bytes]
+        bench.runUntilIdle()
+        // The peer delays its last acknowledgement until it has synced.
+        bench.right.sync()
+        bench.runUntilIdle()
+        try bench.left.publishKilobytes(1, each: 900)
+        for milliseconds in [400, 600] {
+            bench.left.advance(to: .zero + .milliseconds(milliseconds))
+            rooms.append(bench.left.replication.networkRoom.bytes)
+        }
+        #expect(rooms == [-1, .max, -1])
+    }
+
+    @Test("leaves the room of the fastest majority, from a saturation until a minute after its backlog")
+    func room() {
+        var room = NetworkRoom()
+        func update(_ rooms: Int..., hasBacklog: Bool, second: Int) -> Int {
+            room.update(rooms: rooms, peersNeeded: 1, hasBacklog: hasBacklog, at: time(second))
+            return room.bytes
+        }
+        #expect(update(500, -9, hasBacklog: true, second: 0) == .max, "only a minority is slow")
+        #expect(update(-9, -9, hasBacklog: true, second: 1) < 0)
+        #expect(update(500, -9, hasBacklog: true, second: 2) < 0)
+        #expect(update(400, 500, hasBacklog: false, second: 3) == 500)
+        #expect(update(.max, -9, hasBacklog: true, second: 4) == .max, "one lane is fast")
+        #expect(update(hasBacklog: false, second: 5) == .max, "no majority is in reach")
+        #expect(update(400, 500, hasBacklog: false, second: 61) == 500)
+        #expect(update(400, 500, hasBacklog: false, second: 62) == .max)
     }
 
     @Test("stops slowing publishers when the peer falls silent")

@@ -9,6 +9,9 @@ struct CongestionWindow {
     private static let minimumTargetDelay = Duration.milliseconds(500)
     /// The smallest and the initial size of the window, in bytes.
     private static let minimumBytes = 512 * 1_024
+    /// The window grows to at most this many times the bytes that were in flight. A few quick bytes prove little,
+    /// because a network that limits its rate lets short bursts through (compare RFC 7661).
+    private static let maximumGrowth = 16
 
     /// How many bytes may be in flight.
     private(set) var bytes = CongestionWindow.minimumBytes
@@ -24,9 +27,20 @@ struct CongestionWindow {
     ///   - delay: the time from sending the frame to its acknowledgement.
     mutating func update(deliveredBytes: Int, delay: Duration) {
         shortestDelay = min(shortestDelay, delay)
-        let target: Duration = max(Self.minimumTargetDelay, shortestDelay * 2)
-        let (scaled, overflows) = Int64(deliveredBytes).multipliedReportingOverflow(by: target.nanoseconds)
-        let estimate: Int = overflows ? .max : Int(clamping: scaled / max(1, delay.nanoseconds))
-        bytes = delay > target ? max(Self.minimumBytes, min(bytes, estimate)) : max(bytes, estimate)
+        guard delay <= target else { return shrink(pendingBytes: deliveredBytes, delay: delay) }
+        bytes = max(bytes, min(estimate(for: deliveredBytes, in: delay), deliveredBytes * Self.maximumGrowth))
+    }
+
+    /// Shrinks the window if `pendingBytes` have already been on their way for longer than the target delay.
+    mutating func shrink(pendingBytes: Int, delay: Duration) {
+        if delay > target { bytes = max(Self.minimumBytes, min(bytes, estimate(for: pendingBytes, in: delay))) }
+    }
+
+    private var target: Duration { max(Self.minimumTargetDelay, shortestDelay * 2) }
+
+    /// How many bytes the peer receives within the target delay, at this speed.
+    private func estimate(for byteCount: Int, in delay: Duration) -> Int {
+        let (scaled, overflows) = Int64(byteCount).multipliedReportingOverflow(by: target.nanoseconds)
+        return overflows ? .max : Int(clamping: scaled / max(1, delay.nanoseconds))
     }
 }

@@ -18,6 +18,8 @@ struct Lane {
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
     private(set) var backlog = SendBacklog()
+    /// How many more bytes of records can wait or be in flight before the backlog is long; negative if it is long.
+    private var recordRoom = 0
     var reads = PeerReads()
     var corrections = TopicCorrections()
     /// The cursor of ``RecentDeletions/nextCopies(after:peerSynced:synced:ledger:)``.
@@ -289,16 +291,21 @@ struct Lane {
     }
 
     /// Notes how far the peer lags behind this node's records. Call it after sending.
+    ///
+    /// The backlog is long if the peer needs more than about half a second to receive the records, including those in
+    /// flight. It is also long if the unsent records fill a quarter of the tail, or must come from the log.
     mutating func updateBacklog(in tail: RecordTail, at now: MonotonicTime) {
         let isConnected = isReachable && !isSilent
-        let isLong = push.hasLongBacklog(in: tail, limit: window.congestionLimit)
-        backlog.update(isLong: isLong, position: push.readPosition, isConnected: isConnected, at: now)
+        let limit: Int = min(tail.limit / 4, window.congestionLimit - window.unreceivedRecordBytes)
+        recordRoom = push.unsentBytes(in: tail).map { limit - $0 } ?? -1
+        backlog.update(isLong: recordRoom < 0, position: push.readPosition, isConnected: isConnected, at: now)
     }
 
-    /// The state of the backlog if only a slow network counts as a reason to fall behind.
-    func networkBacklogState(_ settings: ReplicationSettings) -> SendBacklog.State {
-        if backlog.state == .stuck || backlog.state == .keepingUp { return backlog.state }
-        return window.congestionLimit < settings.windowBytes ? .behind : .keepingUp
+    /// The lane's part in ``NetworkRoom``; nil if it makes no progress. The network is not the limit if it carries a
+    /// whole send window in half a second.
+    func networkRoom(_ settings: ReplicationSettings) -> Int? {
+        if backlog.state == .stuck { return nil }
+        return window.congestionLimit < settings.windowBytes ? recordRoom : Int.max
     }
 
     /// Numbers a new frame and adds it to the send window, where it stays until the peer has received it.

@@ -59,11 +59,10 @@ package struct RecordPush {
     /// advances while the log omits records.
     var readPosition: UInt64 { if case .log(let from, _) = source { from } else { through } }
 
-    /// Whether the unsent records fill more than a quarter of the tail, exceed `limit` bytes, or must come from the
-    /// log.
-    func hasLongBacklog(in tail: RecordTail, limit: Int) -> Bool {
-        guard case .tail(let index) = source, let bytes = tail.byteCount(from: index) else { return true }
-        return bytes > min(tail.limit / 4, limit)
+    /// The size of the unsent records in bytes; nil if they must come from the log.
+    func unsentBytes(in tail: RecordTail) -> Int? {
+        guard case .tail(let index) = source else { return nil }
+        return tail.byteCount(from: index)
     }
 
     /// Starts or restarts sending this node's records to the peer. The records come from memory if all of them are
@@ -123,6 +122,8 @@ package struct RecordPush {
         // The batch's last item is now in a frame, so mark the batch as sent. A batch can span several frames. If it
         // were marked earlier, the peer's acknowledgement of the first frame would count for the whole batch.
         through = max(through, preparedThrough)
+        let sizeBefore: Int = body.bytes.count
+        defer { body.recordBytes += body.bytes.count - sizeBefore }
         return fillFromMemory(&body, from: tail, encoded: &encoded, interest: &interest)
     }
 

@@ -9,6 +9,8 @@ package struct SendWindow {
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived = Deque<SentFrame>()
     package private(set) var unreceivedBytes = 0
+    /// The part of ``unreceivedBytes`` that belongs to records from the ``RecordTail``.
+    private(set) var unreceivedRecordBytes = 0
     /// The sent frames that the peer has not synced to disk yet. `sequence` is the frame number. Once the peer has
     /// synced that frame, it has all records that this node wrote up to the local sequence number `ownThrough`.
     private var unsynced = Deque<(sequence: UInt64, ownThrough: UInt64)>()
@@ -70,6 +72,7 @@ package struct SendWindow {
         nextSequence += 1
         unreceived.append(frame)
         unreceivedBytes += frame.body.count
+        unreceivedRecordBytes += frame.recordBytes
         unsynced.append((frame.sequence, ownThrough))
         return (frame.sequence, frame.body)
     }
@@ -88,6 +91,7 @@ package struct SendWindow {
             lastReceipt = now
             while let frame = unreceived.first, frame.sequence <= received {
                 unreceivedBytes -= frame.body.count
+                unreceivedRecordBytes -= frame.recordBytes
                 presence = frame.presence
                 if frame.sequence == received {
                     congestion.update(deliveredBytes: frame.bytesInFlight, delay: now - frame.sendTime)
@@ -102,6 +106,13 @@ package struct SendWindow {
             ownDurable = max(ownDurable, through)
         }
         return presence
+    }
+
+    /// Shrinks the congestion window if the oldest frame is late. Its acknowledgement can take many seconds, and
+    /// publishers must slow down before that.
+    mutating func shrinkIfLate(at now: MonotonicTime) {
+        guard let frame = unreceived.first else { return }
+        congestion.shrink(pendingBytes: frame.bytesInFlight, delay: now - frame.sendTime)
     }
 
     /// Whether the peer has received a frame.
@@ -207,6 +218,7 @@ package struct SendWindow {
 private struct SentFrame {
     let sequence: UInt64
     private(set) var body: [UInt8]
+    let recordBytes: Int
     /// The version of this node's presence set that the peer will have after receiving this frame.
     let presence: UInt64
     /// When the frame was first sent, and how many bytes were in flight then, including its own.
@@ -218,6 +230,7 @@ private struct SentFrame {
     init(sequence: UInt64, body: FrameBody, presence: UInt64, behind earlierBytes: Int, at now: MonotonicTime) {
         self.sequence = sequence
         self.body = body.bytes
+        recordBytes = body.recordBytes
         self.presence = presence
         sendTime = now
         bytesInFlight = earlierBytes + body.bytes.count

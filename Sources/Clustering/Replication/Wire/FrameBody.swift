@@ -13,6 +13,8 @@ package struct FrameBody {
     /// The messages in this frame that can be returned to their senders. They are returned if the peer becomes
     /// unreachable before it acknowledges the frame.
     package private(set) var returnable: [SentEnvelope] = []
+    /// How many of the body's bytes belong to records from the ``RecordTail``. ``RecordPush`` counts them.
+    var recordBytes = 0
 
     /// - Parameter frameLimit: the maximum size of a frame between two nodes, in bytes.
     package init(version: UInt8, frameLimit: Int) {
