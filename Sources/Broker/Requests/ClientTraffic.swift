@@ -7,7 +7,7 @@ import Model
 package struct ClientTraffic: Equatable, Sendable {
     /// The requester, or the group member.
     package let user: NameHash
-    /// When the receiver stops waiting for the message. It is dropped if it is still queued then.
+    /// When the request times out on this node. The message is dropped if it is still queued then.
     package let deadline: MonotonicTime
 
     init(of user: NameHash, until deadline: MonotonicTime = .distantFuture) {

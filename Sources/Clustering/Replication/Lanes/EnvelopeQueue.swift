@@ -7,8 +7,8 @@ import Model
 /// Messages with ``Envelope/isHandover`` go first, and then the node's own messages. The users take turns after them,
 /// so that a client need not wait for another user's flood.
 package struct EnvelopeQueue {
-    /// A user may have at most this many times as many bytes in the queue as stay free. So a single user leaves an
-    /// eighth for the others (Choudhury, Hahne: "Dynamic queue length thresholds", 1998).
+    /// A user's queued bytes may not exceed the free room times this factor. So a single user leaves an eighth of the
+    /// queue for the others (Choudhury, Hahne: "Dynamic queue length thresholds", 1998).
     private static let userFactor = 7
 
     private var handovers = Deque<Envelope>()
@@ -39,7 +39,7 @@ package struct EnvelopeQueue {
         return true
     }
 
-    /// Moves queued messages into a frame while they fit. Drops those whose ``Envelope/deadline`` has passed.
+    /// Moves queued messages into a frame. See ``UserQueues/fill(_:at:)`` for the messages of users.
     package mutating func fill(_ body: inout FrameBody, at now: MonotonicTime) {
         if handoversGiveWay { fillWithOthers(&body, at: now) }
         let handoverBytes: Int = Self.move(&handovers, into: &body)

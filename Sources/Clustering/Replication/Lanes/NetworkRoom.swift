@@ -18,6 +18,8 @@ package struct NetworkRoom {
     /// Whether an update can change anything although there is no backlog.
     func needsUpdates(at now: MonotonicTime) -> Bool { bytes < .max || now < watchEnds }
 
+    /// Sets ``bytes`` to the room of the fastest lanes that make a majority.
+    ///
     /// - Parameters:
     ///   - rooms: the room of each lane that makes progress, in the same form as ``bytes``.
     ///   - peersNeeded: how many peers must have a record before it is `replicated`.

@@ -16,7 +16,7 @@ struct UserQueues {
 
     /// An empty queue stays until its user has skipped enough turns for the last message.
     private var queues: [NameHash: Queue] = [:]
-    /// The keys of `queues`. It is the turn of the first one.
+    /// The keys of `queues`, in the order of their turns.
     private var order = Deque<NameHash>()
     /// Whether a large message was kept out of a frame that had other items. This happens only once for each message.
     private var hasDeferredLargeMessage = false
