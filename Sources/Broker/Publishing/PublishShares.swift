@@ -19,12 +19,22 @@ package struct PublishShares: Sendable {
     }
 
     private struct Usage {
-        /// The bytes taken from the share, minus the savings from earlier seconds.
         var share = 0
         var reserve = 0
-        /// Whether one of the user's messages had to wait.
-        var isWaiting = false
     }
+
+    /// A waiting message that is larger than a share.
+    private struct LargeMessage {
+        /// Among the messages of one user, the one with the lowest ticket gets the savings.
+        let ticket: UInt64
+        /// The bytes that earlier seconds have set aside for this message.
+        var savings = 0
+        var lastWait: MonotonicTime
+    }
+
+    /// A large message loses its place and its savings this long after it last had to wait for them. Its connection
+    /// has probably closed, or the node has refused the message for another reason.
+    private static let waitTimeout = Duration.seconds(2)
 
     /// A user's share on a saturated network, in bytes per second.
     static let networkBytes = 128 << 10
@@ -34,7 +44,9 @@ package struct PublishShares: Sendable {
 
     /// The shares of the whole node while its network is saturated (``Ledger/isNetworkSaturated``): 128 KiB a second.
     ///
-    /// One large message can occupy such a network for seconds. So it must wait until its user has saved enough.
+    /// One large message can occupy such a network for seconds. So a message that is larger than the share waits until
+    /// enough has been saved for it. A user's large messages take turns. In each second, the oldest one gets what the
+    /// user has left of the share, and at least half a share, so that the user's small messages cannot starve it.
     package static var ofNetwork: PublishShares { PublishShares(userBytes: networkBytes, allowsOverdraft: false) }
 
     /// The size of a user's share, and also of the reserve.
@@ -44,6 +56,10 @@ package struct PublishShares: Sendable {
     private var users: [NameHash: Usage] = [:]
     /// What connections have taken from the reserves in the current second.
     private var connections: [Sender: Int] = [:]
+    private var largeMessages: [Sender: LargeMessage] = [:]
+    /// For each user, the large message that got the latest savings.
+    private var oldest: [NameHash: (sender: Sender, ticket: UInt64)] = [:]
+    private var lastTicket: UInt64 = 0
     private var secondEnds = MonotonicTime.zero
 
     private init(userBytes: Int, allowsOverdraft: Bool) {
@@ -54,21 +70,28 @@ package struct PublishShares: Sendable {
     /// How much of the reserve one connection may take.
     private var connectionBytes: Int { userBytes / 64 }
 
-    /// Whether a message may be published now. If not, its user saves the rest of the share for the next second.
+    /// Whether a message may be published now. If not, ask again at least once a second.
     package mutating func allows(_ bytes: Int, from sender: Sender, at now: MonotonicTime) -> Bool {
         advance(to: now)
+        if !allowsOverdraft, bytes > userBytes {
+            lastTicket += 1
+            var message: LargeMessage = largeMessages[sender] ?? LargeMessage(ticket: lastTicket, lastWait: now)
+            if message.savings < bytes { message.lastWait = now }
+            largeMessages[sender] = message
+            return message.savings >= bytes
+        }
         let usage: Usage = users[sender.user] ?? Usage()
         if fitsShare(bytes, after: usage) { return true }
-        if usage.reserve < userBytes, connections[sender, default: 0] + bytes <= connectionBytes { return true }
-        users[sender.user, default: Usage()].isWaiting = true
-        return false
+        return usage.reserve < userBytes && connections[sender, default: 0] + bytes <= connectionBytes
     }
 
     /// Counts a message that was published.
     package mutating func charge(_ bytes: Int, to sender: Sender, at now: MonotonicTime) {
         advance(to: now)
+        let bytes: Int = bytes - (largeMessages.removeValue(forKey: sender)?.savings ?? 0)
+        guard bytes > 0 else { return }
         var usage: Usage = users[sender.user] ?? Usage()
-        // A message can be a little larger than it seemed to `allows`. It must not keep its savings for that reason.
+        // A message can be a little larger than it seemed to `allows`. It must still use up the share.
         if fitsShare(bytes, after: usage) || (usage.share < userBytes && bytes > connectionBytes) {
             usage.share += bytes
         } else {
@@ -78,9 +101,13 @@ package struct PublishShares: Sendable {
         users[sender.user] = usage
     }
 
-    /// Takes away a user's savings. Call it when the user has published a large message without needing the share.
+    /// Takes away a user's savings. Call it when the user has published a large message without needing them.
+    ///
+    /// This happens in the breaks between two backlogs, which all waiting messages can use. Savings on top of that
+    /// would let a flood keep more large messages ahead of other users' records.
     package mutating func dropSavings(of sender: Sender) {
-        if let share = users[sender.user]?.share, share < 0 { users[sender.user]?.share = 0 }
+        largeMessages[sender] = nil
+        if let saver = oldest[sender.user]?.sender { largeMessages[saver]?.savings = 0 }
     }
 
     private func fitsShare(_ bytes: Int, after usage: Usage) -> Bool {
@@ -89,10 +116,15 @@ package struct PublishShares: Sendable {
 
     private mutating func advance(to now: MonotonicTime) {
         guard secondEnds <= now else { return }
-        // Only users who keep waiting keep their savings. So nobody can save more than the size of one message.
-        if secondEnds + .seconds(1) <= now { users = [:] }
-        let earned: Int = userBytes
-        users = users.compactMapValues { $0.isWaiting && $0.share < earned ? Usage(share: $0.share - earned) : nil }
-        (connections, secondEnds) = ([:], now + .seconds(1))
+        largeMessages = largeMessages.filter { now < $0.value.lastWait + Self.waitTimeout }
+        oldest = [:]
+        for (sender, message) in largeMessages where message.ticket < (oldest[sender.user]?.ticket ?? .max) {
+            oldest[sender.user] = (sender, message.ticket)
+        }
+        for (sender, _) in oldest.values {
+            let earned: Int = max(userBytes - (users[sender.user]?.share ?? 0), userBytes / 2)
+            largeMessages[sender]?.savings += earned
+        }
+        (users, connections, secondEnds) = ([:], [:], now + .seconds(1))
     }
 }

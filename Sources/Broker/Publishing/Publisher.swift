@@ -54,8 +54,9 @@ final class Publisher {
         (credit, isNetworkSaturated) = (0, context.ledger.isNetworkSaturated)
         let (sender, now) = (makeSender(for: sessionIndex), turn.now.monotonic)
         var isAllowed: Bool = shares.allows(bytes, from: sender, at: now)
-        if isAllowed, isNetworkSaturated {
-            context.ledger.withNetworkShares { isAllowed = $0.allows(bytes, from: sender, at: now) }
+        // Ask even if the loop's share is used up, so that a large message keeps its place.
+        if isNetworkSaturated {
+            context.ledger.withNetworkShares { isAllowed = $0.allows(bytes, from: sender, at: now) && isAllowed }
         }
         if !isAllowed { context.counters[.postponedPublishes] += 1 }
         return !isAllowed
@@ -80,15 +81,12 @@ final class Publisher {
 
     /// Takes a message's bytes from the credit, or from its user's shares if there is no credit.
     private func charge(_ bytes: Int, to sessionIndex: SessionIndex, at now: MonotonicTime) {
-        if credit > 0 {
-            credit -= bytes
-            guard bytes > PublishShares.networkBytes else { return }
-            let sender: PublishShares.Sender = makeSender(for: sessionIndex)
-            context.ledger.withNetworkShares { $0.dropSavings(of: sender) }
-        } else {
-            let sender: PublishShares.Sender = makeSender(for: sessionIndex)
-            shares.charge(bytes, to: sender, at: now)
-            if isNetworkSaturated { context.ledger.withNetworkShares { $0.charge(bytes, to: sender, at: now) } }
+        let usesNetworkShare: Bool = credit <= 0 && isNetworkSaturated
+        if credit > 0 { credit -= bytes } else { shares.charge(bytes, to: makeSender(for: sessionIndex), at: now) }
+        guard usesNetworkShare || bytes > PublishShares.networkBytes else { return }
+        let sender: PublishShares.Sender = makeSender(for: sessionIndex)
+        context.ledger.withNetworkShares {
+            if usesNetworkShare { $0.charge(bytes, to: sender, at: now) } else { $0.dropSavings(of: sender) }
         }
     }
 
@@ -161,7 +159,7 @@ final class Publisher {
         if isRetained {
             let refusal =
                 context.ledger.reserveMemory(for: draft)
-                ?? payer.flatMap { context.ledger.admitWrite(ofBytes: 2 * publish.recordBytes, from: $0) }
+                ?? payer.flatMap { context.ledger.admitWrite(ofBytes: publish.recordBytes, from: $0) }
             if let refusal { return batch.refuse(entry, refusal) }
             draft = draft.with(isAdmitted: true)
         }
@@ -273,9 +271,11 @@ extension Command.Publish {
     /// The approximate size of a record's other fields, in bytes. They can be a few times as large.
     private static let recordOverhead = 256
 
-    /// The approximate size of the message's record, in bytes.
+    /// The approximate size of the message's records, in bytes. A retained message has two.
     fileprivate var recordBytes: Int {
-        Self.recordOverhead + payload.count + (headers.isEmpty ? 0 : headers.memorySize)
+        let bytes: Int = Self.recordOverhead + payload.count
+        guard !headers.isEmpty else { return bytes }
+        return (bytes + headers.memorySize) * (headers.contains(RetainedMessage.marker) ? 2 : 1)
     }
 }
 
