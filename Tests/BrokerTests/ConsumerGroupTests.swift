@@ -325,6 +325,35 @@ final class ConsumerGroupTests {
         #expect(Set(received + process(members[1])).count == 12)
     }
 
+    @Test("finds the only user with room for its positions among many")
+    func positionLimitOfManyUsers() {
+        start { $0.consumers.groupPositionBytes = 10 * 256 }
+        func publishToNewTopics(under level: String) {
+            for number in numbers(12) {
+                bench.create("\(level)/\(number)")
+                publish("\(level)/\(number)", [number])
+            }
+        }
+        let users: [String] = numbers(20).map { "user\($0)" }
+        for (index, user) in users.enumerated() { join(open(user), "own/+", groups: (index + 1)..<(index + 2)) }
+        publishToNewTopics(under: "own")
+        var members: [ConnectionID] = users.map { open($0) }
+        for client in members { join(client, "shared/+") }
+        publishToNewTopics(under: "shared")
+        var received: [String] = members.flatMap { process($0) }
+        #expect(received.count < 12)
+
+        members.append(open("alice"))
+        let subscription = ConsumerSubscription.ID(filter("shared/+"), group: "g0")
+        bench.send(.consumer(.subscribe([.init(subscription, guarantee: .atLeastOnce)])), from: members[20])
+        for _ in 0..<5 {
+            runUntilIdle()
+            bench.wait(.seconds(1))
+            received += members.flatMap { process($0) }
+        }
+        #expect(Set(received).count == 12)
+    }
+
     /// Passes the messages between dispatchers and members through an inbox. Calls `overflow` if the inbox is full.
     ///
     /// - Returns: a function that processes the messages in the inbox.

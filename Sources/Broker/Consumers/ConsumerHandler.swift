@@ -252,10 +252,10 @@ final class ConsumerHandler {
 
     /// Updates a consumer group when a member joins, leaves or changes. The member can be connected to any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
-        guard let key = consumers.groups.apply(event, &turn) else { return }
+        guard let (key, user) = consumers.groups.apply(event, &turn) else { return }
         consumers.dispatcher(of: key)?.reader.rightsChangedAfter = context.topics.deliveredThrough
         if event.what == .left { directory?.memberLeft(key, on: event.nodeID, at: turn.now.monotonic) }
-        directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
+        directory?.updateUser(user, hasMembers: (consumers.groups[key]?.counts[user] ?? 0) > 0, in: key, &turn)
         if directory != nil { updateInterest(in: key, &turn) }
         placeDispatcher(of: key, &turn)
         if let dispatcher = consumers.requeueDeliveries(of: key, after: event) {
@@ -293,7 +293,7 @@ final class ConsumerHandler {
         // A group does not expire. Instead, ``ConsumerDirectory`` ends the group when it has no members left.
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
         let dispatcher = Consumer(key, at: consumerLifecycle.newConsumerAddress(&turn), options: options, client: nil)
-        let admin = consumers.groups[key]?.principal(where: context.access.isAdmin)
+        let admin = consumers.groups[key]?.admin
         consumerLifecycle.claim(dispatcher, options, for: admin ?? oldest.principal, will: nil, &turn)
         memoryLimiter.assignMemory(of: dispatcher)
     }
@@ -314,8 +314,7 @@ final class ConsumerHandler {
 
     /// Closes a group's dispatcher if its cursors use too much memory.
     ///
-    /// Each user has a quota for this memory. The dispatcher stays open as long as one user in the group has quota
-    /// left.
+    /// Each user has a quota for this memory. The dispatcher stays open if one of the ``GroupPayers`` has quota left.
     private func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
         memoryLimiter.assignMemory(of: dispatcher)
         guard memoryLimiter.exceedsPositions(dispatcher) else {

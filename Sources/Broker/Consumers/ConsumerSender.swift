@@ -265,7 +265,7 @@ final class ConsumerSender {
     /// topic per set. Returns whether any topic was resumed.
     @discardableResult private func resumeReadyTopics(of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard dispatcher.key.isGroup, !dispatcher.mustPause(turn),
-            consumers.groups[dispatcher.key]?.hasWaitingTopics == true
+            consumers.groups[dispatcher.key]?.hasReadyTopics == true
         else { return false }
         let ready: [TopicName] = consumers.groups[dispatcher.key]!.removeReadyTopics(
             avoiding: context.peers.unreachable.nodes, where: { dispatcher.window.hasRoom(for: $0) }, &turn)

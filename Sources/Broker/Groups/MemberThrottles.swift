@@ -47,19 +47,27 @@ struct MemberThrottles {
     }
 
     /// Notes that a member has completed a message. This speeds up a slow start, and makes the next pause short again.
-    mutating func acknowledged<Member: ThrottledAssignee>(by session: String, of members: inout LoadBalancer<Member>) {
-        guard !throttles.isEmpty, throttles[session] != nil else { return }
+    ///
+    /// - Returns: false if the member has never been throttled, so that nothing has changed.
+    @discardableResult mutating func acknowledged<Member: ThrottledAssignee>(
+        by session: String, of members: inout LoadBalancer<Member>
+    ) -> Bool {
+        guard !throttles.isEmpty, throttles[session] != nil else { return false }
         throttles[session]?.pauses = 1
         members.edit(session) { member in
             if member.throttledWindow > 0, member.throttledWindow < Int.max { member.throttledWindow += 1 }
         }
+        return true
     }
 
     /// Ends the pauses that are over, and takes the next step of each slow start that is due.
-    mutating func growWindows<Member: ThrottledAssignee>(
+    ///
+    /// - Returns: the members whose windows may have grown.
+    @discardableResult mutating func growWindows<Member: ThrottledAssignee>(
         of members: inout LoadBalancer<Member>, at now: MonotonicTime, _ settings: ShardSettings.GroupSettings
-    ) {
-        for session in deadlines.removeDue(at: now) {
+    ) -> [String] {
+        let due: [String] = deadlines.removeDue(at: now)
+        for session in due {
             guard let step = throttles[session]?.step, step < settings.window else {
                 members.edit(session) { $0.throttledWindow = .max }
                 continue
@@ -68,6 +76,7 @@ struct MemberThrottles {
             throttles[session]?.step = 4 * step
             deadlines.schedule(session, at: now + settings.pause)
         }
+        return due
     }
 
     /// Forgets a member that has left.

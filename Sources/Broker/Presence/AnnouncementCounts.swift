@@ -9,10 +9,10 @@ struct AnnouncementCounts<Holder: Hashable> {
     private var holders: [Holder: (user: String, count: Int)] = [:]
     private var users: [String: Int] = [:]
 
-    /// The users who have entries, in no particular order.
-    var userNames: [String] { Array(users.keys) }
-
     subscript(user: String) -> Int { users[user] ?? 0 }
+
+    /// The user towards whom a holder's entries count; nil if it has none.
+    func user(of holder: Holder) -> String? { holders[holder]?.user }
 
     mutating func add(to holder: Holder, user: String) {
         let before = holders[holder] ?? (user: user, count: 0)

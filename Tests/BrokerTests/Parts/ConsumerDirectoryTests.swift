@@ -47,6 +47,11 @@ private final class Directories {
         return told
     }
 
+    /// Tells the first node that users have joined or left the group ``consumer``.
+    func updateUsers(_ users: [String], hasMembers: Bool = true) {
+        for user in users { run(on: 1) { $0.updateUser(user, hasMembers: hasMembers, in: consumer, &$1) } }
+    }
+
     @discardableResult
     func open(_ id: ConsumerID, on node: UInt64 = 1, resumes: Bool = true, expiry: Duration = .seconds(60)) -> [String]
     {
@@ -244,7 +249,7 @@ struct ConsumerDirectoryTests {
         cluster.delaysMessages = true
         for id: ConsumerID in 2...100 { cluster.open(id, resumes: false) }
         let burst: Int = cluster.delayed.count
-        cluster.run(on: 1) { $0.setUsers(["alice", "bob"], of: cluster.consumer, &$1) }
+        cluster.updateUsers(["alice", "bob"])
         cluster.open(101, resumes: false)
         #expect(burst < 20 && cluster.delayed.count == burst + 1)
     }
@@ -255,10 +260,10 @@ struct ConsumerDirectoryTests {
         let cluster = Directories(nodes: 2)
         func startsAndStops(_ id: ConsumerID) -> Bool {
             cluster.consumer = .group(.everything, name: Array("\(id)".utf8))
-            cluster.run(on: 1) { $0.setUsers(users, of: cluster.consumer, &$1) }
+            cluster.updateUsers(users)
             guard cluster.open(id).contains("\(id) starts") else { return false }
             _ = cluster.save(id, progress: 7, size: 1 << 19)
-            cluster.run(on: 1) { $0.setUsers([], of: cluster.consumer, &$1) }
+            cluster.updateUsers(users, hasMembers: false)
             cluster.close(id, progress: 7, size: 1 << 19)
             return true
         }
@@ -277,7 +282,7 @@ struct ConsumerDirectoryTests {
         func isThrottled() -> Bool { cluster.save(1, progress: 7, size: 1 << 20).contains("1 throttled") }
         let throttled: Int = (0..<80).count(where: { _ in isThrottled() })
         #expect((62...64).contains(throttled), "all but the first save and a burst of 16 MiB")
-        cluster.run(on: 1) { $0.setUsers(["alice", "bob"], of: cluster.consumer, &$1) }
+        cluster.updateUsers(["alice", "bob"])
         #expect(!isThrottled())
         cluster.consumer = .group(.everything, name: [2])
         #expect(cluster.open(2).contains("2 starts"))
@@ -318,7 +323,7 @@ struct ConsumerDirectoryTests {
     ) throws -> Directories {
         let cluster = Directories(nodes: 3)
         cluster.consumer = consumer
-        if case .group = consumer { cluster.run(on: 1) { $0.setUsers(["alice"], of: consumer, &$1) } }
+        if case .group = consumer { cluster.updateUsers(["alice"]) }
         cluster.open(1)
         cluster.replicate(from: 1, to: 2)
         cluster.close(1, progress: 7)

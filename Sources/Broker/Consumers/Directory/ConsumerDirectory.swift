@@ -48,7 +48,7 @@ package struct ConsumerDirectory {
     /// a connection on this node is using the consumer.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
     /// For each group, the users who are currently connected as members.
-    private var usersOfGroups: [ConsumerKey: [String]] = [:]
+    private var usersOfGroups: [ConsumerKey: GroupPayers] = [:]
     private var departures = GroupDepartures()
     private var reviews = ReviewQueue()
     /// Limits the writes that open and close consumers. Writes that save a consumer's progress use `saveBudget`
@@ -247,8 +247,10 @@ package struct ConsumerDirectory {
         // A client that keeps replacing its claim never waits for the peers, so even a small record must count.
         if claims[key] != nil { size += 2 * WriteBudget.freeBytes }
         if key.isGroup {
-            let users: [String] = usersOfGroups[key] ?? [request.account]
-            return groupWrites.admitStart(of: request.address, size: size, users: users, at: now)
+            let users: [String] = usersOfGroups[key]?.candidates ?? [request.account]
+            if groupWrites.admitStart(of: request.address, size: size, users: users, at: now) { return true }
+            usersOfGroups[key]?.rotateCandidates()
+            return false
         }
         if size > WriteBudget.freeBytes, claimBudget.debt(of: request.account, at: now) > .zero { return false }
         claimBudget.charge(size, to: request.account, at: now)
@@ -281,8 +283,9 @@ package struct ConsumerDirectory {
         let (record, now) = (holder.record, turn.now.monotonic)
         var debt = Duration.zero
         if record.key.isGroup {
-            let users: [String] = usersOfGroups[record.key] ?? [record.account]
+            let users: [String] = usersOfGroups[record.key]?.candidates ?? [record.account]
             debt = groupWrites.chargeSave(of: holder.address, size: record.size, users: users, at: now)
+            if debt > .zero { usersOfGroups[record.key]?.rotateCandidates() }
         } else if record.size > WriteBudget.freeBytes {
             saveBudget.charge(record.size, to: record.account, at: now)
             debt = saveBudget.debt(of: record.account, at: now)
@@ -327,7 +330,8 @@ package struct ConsumerDirectory {
             var record = holder.record
             if let snapshot { record.snapshot = snapshot }
             let mustSave = snapshot?.hasUnsavedMessage == true
-            if findRoom(for: &record, isAdmin: holder.isAdmin, mustSave: mustSave) != nil { record = holder.record }
+            let refusal = findRoom(for: &record, isAdmin: holder.isAdmin, mustSave: mustSave, isFinal: true)
+            if refusal != nil { record = holder.record }
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
             storeFinalRecord(record, &turn)
@@ -359,15 +363,20 @@ package struct ConsumerDirectory {
     ///
     /// The record of a consumer group counts toward the quota of one user in the group. If that user has no room, the
     /// method charges the record to another user in the group. So one full quota cannot block the whole group.
-    private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool, mustSave: Bool = false) -> Refusal? {
+    ///
+    /// - Parameter isFinal: true if the write will not be tried again. All users are then considered.
+    private mutating func findRoom(
+        for record: inout ConsumerRecord, isAdmin: Bool, mustSave: Bool = false, isFinal: Bool = false
+    ) -> Refusal? {
         guard let refusal = table.refusal(of: record, isAdmin: isAdmin, mustSave: mustSave) else { return nil }
         var moved = record
-        for user in usersOfGroups[record.key] ?? [] {
+        for user in usersOfGroups[record.key].map({ isFinal ? Array($0.users) : $0.candidates }) ?? [] {
             moved.account = user
             guard table.refusal(of: moved, isAdmin: false, mustSave: mustSave) == nil else { continue }
             record = moved
             return nil
         }
+        usersOfGroups[record.key]?.rotateCandidates()
         return refusal
     }
 
@@ -542,8 +551,10 @@ package struct ConsumerDirectory {
         reviews.appendAll(Array(table.keys), &turn)
     }
 
-    package mutating func setUsers(_ users: [String], of group: ConsumerKey, _ turn: inout Turn) {
-        usersOfGroups[group] = users.isEmpty ? nil : users
+    /// Records whether a user still has members in a group. Call it whenever a member joins, leaves or changes.
+    package mutating func updateUser(_ user: String, hasMembers: Bool, in group: ConsumerKey, _ turn: inout Turn) {
+        usersOfGroups[group, default: GroupPayers()].update(user, hasMembers: hasMembers)
+        if usersOfGroups[existing: group].isEmpty { usersOfGroups[group] = nil }
         reviews.append(group, &turn)
     }
 

@@ -59,20 +59,22 @@ struct ConsumerGroups {
         if joining[group]?.total == 0 { joining[group] = nil }
     }
 
-    /// Updates a consumer group after a member on any node has joined, left or changed. Returns the key of that group.
-    mutating func apply(_ event: PresenceEvent, _ turn: inout Turn) -> ConsumerKey? {
+    /// Updates a consumer group after a member on any node has joined, left or changed.
+    ///
+    /// - Returns: the key of that group, and the member's user.
+    mutating func apply(_ event: PresenceEvent, _ turn: inout Turn) -> (group: ConsumerKey, user: String)? {
         let name = event.key.connection
         guard event.what != .left, let member = SharingMember(event) else {
             guard let key = groupsOfMembers.removeValue(forKey: name) else { return nil }
-            groups[key]?.remove(name)
+            let user: String? = groups[key]?.remove(name)
             ofUsers.remove(name)
-            return key
+            return (key, user ?? event.entry.user)
         }
         endJoining(event.key, in: member.group)
         groupsOfMembers[name] = member.group
         ofUsers.insert(name, of: member.principal.user, in: member.group)
         groups[member.group, default: ConsumerGroup(member.group)].insert(member, named: name, &turn)
-        return member.group
+        return (member.group, member.principal.user)
     }
 }
 
@@ -84,24 +86,20 @@ struct ConsumerGroups {
 struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
-    /// The members, divided by their permissions. A search checks the permissions of each cohort only once.
-    private var cohorts: [Cohort] = []
+    private var cohorts = Cohorts()
     /// The members, oldest first.
-    private var byAge: [(since: WallTime, name: String)] = []
+    private var byAge = SortedList<(since: WallTime, name: String)>()
     private(set) var counts = AnnouncementCounts<String>()
+    private var payers = GroupPayers()
     /// Balances messages across the members. A balancer prefers the members on its `home` node, but this group must
     /// treat all members equally. So `home` is 0, an id that no node has.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var throttles = MemberThrottles()
-    /// The topics that have messages waiting for a free group member. Members with the same permissions share one list,
-    /// keyed by the hash of those permissions (``SharingMember/rights``). Each list holds only topics that its members
-    /// may consume. A topic can be in several lists.
-    private var waiting: [Int: ArrivalList<TopicName>] = [:]
     /// The topics whose waiting messages the group tries to deliver again on a timer.
     ///
-    /// Most topics need no timer: when a member has room again, the group retries the topics on that member's list in
-    /// ``waiting``. But one topic can be on at most ``awaitedRights`` lists. A topic at this limit may be missing from
-    /// some members' lists, so it needs the timer. So does a topic whose messages have yet to be replicated.
+    /// Most topics need no timer: when a member has room again, the group retries the topics that wait for its cohort.
+    /// But one topic can wait for at most ``awaitedRights`` cohorts. A topic at this limit may be missing from some
+    /// cohorts' lists, so it needs the timer. So does a topic whose messages have yet to be replicated.
     private var polled = ArrivalList<TopicName>()
     /// The consumer that hands out the group's messages to the members; nil unless it runs on this event loop.
     private(set) var dispatcher: ConsumerID?
@@ -117,14 +115,6 @@ struct ConsumerGroup {
         var throttledWindow = Int.max
 
         var isUnavailable: Bool { load >= min(limit, throttledWindow) }
-    }
-
-    /// Members that have the same ``SharingMember/rights``, and thus the same user.
-    private struct Cohort {
-        let rights: Int
-        let principal: Principal
-        let checkSteps: Int
-        var names: [String]
     }
 
     /// The work that one search has spent on unsuitable members.
@@ -148,29 +138,36 @@ struct ConsumerGroup {
 
     var count: Int { members.count }
 
-    var oldestMember: SharingMember? { byAge.first.flatMap { members[$0.name] } }
+    var oldestMember: SharingMember? { byAge[byAge.start].flatMap { members[$0.name] } }
+
+    /// The principal of a member who is an admin; nil if there is none.
+    var admin: Principal? { cohorts.admin }
+
+    /// The users who may be charged for the group's memory (``GroupPayers``). Empty if an admin is in the group,
+    /// because its memory is then unlimited.
+    var payerCandidates: [String] { admin == nil ? payers.candidates : [] }
+
+    mutating func rotatePayerCandidates() { payers.rotateCandidates() }
 
     func hasMember(where isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> Bool {
         var cost = SearchCost()
         defer { cost.charge(&turn) }
-        for cohort in cohorts {
-            if isAllowed(cohort.principal) { return true }
-            cost.steps += cohort.checkSteps
+        for rights in cohorts.all {
+            if isAllowed(cohorts[rights].principal) { return true }
+            cost.steps += cohorts[rights].checkSteps
         }
         return false
     }
 
-    /// Returns the principal of one member for which `isIncluded` is true; nil if there is no such member.
-    func principal(where isIncluded: (Principal) -> Bool) -> Principal? {
-        cohorts.first { isIncluded($0.principal) }?.principal
-    }
-
     fileprivate mutating func insert(_ member: SharingMember, named name: String, _ turn: inout Turn) {
-        waiting = [:]
+        cohorts.removeWaitingTopics()
         removeFromIndexes(name)
-        addToIndexes(member, named: name)
+        byAge.insert((since: member.since, name: name), at: position(of: member, named: name))
+        cohorts.insert(member)
+        defer { updateAvailability(of: name) }
         guard members.updateValue(member, forKey: name) == nil else { return }
         counts.add(to: name, user: member.principal.user)
+        payers.update(member.principal.user, hasMembers: true)
         // The load balancer uses only the node and the session of an address.
         let address = ConnectionAddress(
             node: member.address.origin.node, loop: member.address.loop,
@@ -179,33 +176,46 @@ struct ConsumerGroup {
         if isStarted { turn.send(.admitted(member.address.id, group: key), to: member.address) }
     }
 
-    fileprivate mutating func remove(_ name: String) {
+    /// Returns the user with whom the member has joined; nil if the member is unknown.
+    fileprivate mutating func remove(_ name: String) -> String? {
+        cohorts.removeWaitingTopics()
         removeFromIndexes(name)
-        (members[name], waiting) = (nil, [:])
+        members[name] = nil
         members.shrinkIfSparse()
-        counts.remove(from: name)
         loads.remove(name)
         throttles.remove(name)
+        guard let user = counts.user(of: name) else { return nil }
+        counts.remove(from: name)
+        payers.update(user, hasMembers: counts[user] > 0)
+        return user
     }
 
-    private mutating func addToIndexes(_ member: SharingMember, named name: String) {
-        let older: Int? = byAge.lastIndex { ($0.since, $0.name) < (member.since, name) }
-        byAge.insert((since: member.since, name: name), at: (older ?? -1) + 1)
-        if let index = cohorts.firstIndex(where: { $0.rights == member.rights }) {
-            cohorts[index].names.append(name)
-        } else {
-            cohorts.append(
-                Cohort(rights: member.rights, principal: member.principal, checkSteps: member.checkSteps, names: [name])
-            )
-        }
+    private func position(of member: SharingMember, named name: String)
+        -> SortedList<(since: WallTime, name: String)>.Position
+    {
+        byAge.position { ($0.since, $0.name) < (member.since, name) }
     }
 
     private mutating func removeFromIndexes(_ name: String) {
         guard let member = members[name] else { return }
-        byAge.removeAndShrink { $0.since == member.since && $0.name == name }
-        let index: Int = cohorts.firstIndex(where: { $0.rights == member.rights })!
-        cohorts[index].names.removeAndShrink { $0 == name }
-        if cohorts[index].names.isEmpty { cohorts.removeAndShrink { $0.rights == member.rights } }
+        byAge.remove(at: position(of: member, named: name))
+        cohorts.remove(name, rights: member.rights)
+    }
+
+    /// Tells `cohorts` whether a member has room for a message. Call it after each change to the member's load.
+    private mutating func updateAvailability(of name: String) {
+        guard let isUnavailable = loads[name]?.isUnavailable else { return }
+        cohorts.setFree(!isUnavailable, name, rights: members[existing: name].rights)
+    }
+
+    private mutating func editLoad(of name: String, _ change: (inout Load) -> Void) {
+        var hasChanged = false
+        loads.edit(name) { load in
+            let wasUnavailable: Bool = load.isUnavailable
+            change(&load)
+            hasChanged = load.isUnavailable != wasUnavailable
+        }
+        if hasChanged { updateAvailability(of: name) }
     }
 
     // MARK: Dispatching
@@ -223,8 +233,9 @@ struct ConsumerGroup {
     /// Forgets the group's dispatcher. If this event loop is still responsible for the group after `delay`, the loop
     /// opens the dispatcher again.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
-        (dispatcher, isStarted, waiting, polled) = (nil, false, [:], ArrivalList())
-        for name in members.keys.sorted() { loads.edit(name) { $0 = Load(address: $0.address, limit: $0.limit) } }
+        (dispatcher, isStarted, polled) = (nil, false, ArrivalList())
+        cohorts.removeWaitingTopics()
+        for name in members.keys.sorted() { editLoad(of: name) { $0 = Load(address: $0.address, limit: $0.limit) } }
         throttles = MemberThrottles()
         turn.schedule(.consumerGroup(key), at: turn.now.monotonic + delay)
     }
@@ -252,23 +263,26 @@ struct ConsumerGroup {
         var name: String? = chosen?.session
         if name == nil, !denied.isEmpty { name = freeMember(avoiding: nodes, where: isAllowed, &turn) }
         guard let name else { return nil }
-        loads.edit(name) { $0.load += 1 }
+        editLoad(of: name) { $0.load += 1 }
         return (name, members[existing: name])
     }
 
-    mutating func unassign(from name: String) { loads.edit(name) { $0.load = max(0, $0.load - 1) } }
+    mutating func unassign(from name: String) { editLoad(of: name) { $0.load = max(0, $0.load - 1) } }
 
-    mutating func acknowledged(by name: String) { throttles.acknowledged(by: name, of: &loads) }
+    mutating func acknowledged(by name: String) {
+        if throttles.acknowledged(by: name, of: &loads) { updateAvailability(of: name) }
+    }
 
     /// Pauses delivery to a member that has declined a message.
     mutating func pause(_ name: String, _ settings: ShardSettings.GroupSettings, _ turn: inout Turn) {
         throttles.pause(name, of: &loads, at: turn.now.monotonic, settings)
+        updateAvailability(of: name)
         scheduleThrottles(&turn)
     }
 
     /// Grows the windows of the throttled members that are due.
     mutating func growWindows(_ settings: ShardSettings.GroupSettings, _ turn: inout Turn) {
-        throttles.growWindows(of: &loads, at: turn.now.monotonic, settings)
+        for name in throttles.growWindows(of: &loads, at: turn.now.monotonic, settings) { updateAvailability(of: name) }
         scheduleThrottles(&turn)
     }
 
@@ -278,27 +292,27 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// Members with the same permissions share one list of topics in ``waiting``. This is the maximum number of lists
-    /// that one topic can be on.
+    /// The maximum number of cohorts that one topic can wait for.
     private static let awaitedRights = 8
 
-    var hasWaitingTopics: Bool { !waiting.isEmpty }
+    /// Whether a topic waits for a cohort that has a free member.
+    var hasReadyTopics: Bool { !cohorts.ready.isEmpty }
 
     /// Returns the name of a member that has room for a message and satisfies `isAllowed`.
     func freeMember(avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> String? {
         var cost = SearchCost()
         defer { cost.charge(&turn) }
-        for cohort in cohorts {
-            guard let name = freeMember(of: cohort, avoiding: nodes, &cost) else { continue }
-            if isAllowed(cohort.principal) { return name }
-            cost.steps += cohort.checkSteps
+        for rights in cohorts.free {
+            guard let name = freeMember(with: rights, avoiding: nodes, &cost) else { continue }
+            if isAllowed(cohorts[rights].principal) { return name }
+            cost.steps += cohorts[rights].checkSteps
         }
         return nil
     }
 
-    private func freeMember(of cohort: Cohort, avoiding nodes: Set<NodeID>, _ cost: inout SearchCost) -> String? {
-        for name in cohort.names {
-            if let load = loads[name], !load.isUnavailable, !nodes.contains(load.address.node) { return name }
+    private func freeMember(with rights: Int, avoiding nodes: Set<NodeID>, _ cost: inout SearchCost) -> String? {
+        for name in cohorts[rights].freeMembers {
+            if let load = loads[name], !nodes.contains(load.address.node) { return name }
             cost.visits += 1
         }
         return nil
@@ -310,12 +324,12 @@ struct ConsumerGroup {
     /// - Returns: true if the topic may be missing from some lists, so that the caller must ``poll(_:)`` it.
     mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool, _ turn: inout Turn) -> Bool {
         var (cost, left) = (SearchCost(), Self.awaitedRights)
-        for cohort in cohorts {
-            guard isAllowed(cohort.principal) else {
-                cost.steps += cohort.checkSteps
+        for rights in cohorts.all {
+            guard isAllowed(cohorts[rights].principal) else {
+                cost.steps += cohorts[rights].checkSteps
                 continue
             }
-            waiting[cohort.rights].append(topic)
+            cohorts.wait(topic, for: rights)
             left -= 1
             if left == 0 { break }
         }
@@ -333,9 +347,7 @@ struct ConsumerGroup {
         return Array(polled)
     }
 
-    mutating func stopWaiting(_ topic: TopicName) {
-        for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
-    }
+    mutating func stopWaiting(_ topic: TopicName) { cohorts.stopWaiting(topic) }
 
     /// Removes and returns the waiting topics that can continue, because a member now has room for their messages.
     /// Members with the same permissions share one list of waiting topics. One call takes at most one topic from each
@@ -345,24 +357,15 @@ struct ConsumerGroup {
     ) -> [TopicName] {
         var ready: [TopicName] = []
         var cost = SearchCost()
-        for cohort in cohorts {
+        for rights in Array(cohorts.ready) {
             cost.visits += 1
-            guard let topic = waiting[cohort.rights]?.first(where: { _ in true }), hasRoom(cohort.principal.user),
-                freeMember(of: cohort, avoiding: nodes, &cost) != nil
+            guard let topic = cohorts.firstWaitingTopic(for: rights), hasRoom(cohorts[rights].principal.user),
+                freeMember(with: rights, avoiding: nodes, &cost) != nil
             else { continue }
-            waiting[cohort.rights].remove(topic)
+            cohorts.stopWaiting(topic, for: rights)
             ready.append(topic)
         }
         cost.charge(&turn)
         return ready.sorted()
-    }
-}
-
-extension Array {
-    /// Removes the first element that matches, and frees the spare capacity if most of it is unused.
-    fileprivate mutating func removeAndShrink(where isMatch: (Element) -> Bool) {
-        guard let index = firstIndex(where: isMatch) else { return }
-        remove(at: index)
-        shrinkIfSparse()
     }
 }

@@ -48,6 +48,9 @@ struct GroupMemory {
         update(id, to: usage)
     }
 
+    /// The user who is charged for a dispatcher's memory.
+    func payer(of id: ConsumerID) -> String? { dispatchers[id]?.user }
+
     mutating func update(_ id: ConsumerID, to usage: Usage) {
         guard let (user, before) = dispatchers[id], usage != before else { return }
         dispatchers[id] = (user, usage)

@@ -28,20 +28,19 @@ final class GroupMemoryLimiter {
         for dispatcher in consumers.dispatchers { limitMemory(of: dispatcher, &turn) }
     }
 
-    /// The users in a group. The group's memory counts towards the limit of one of them. Returns no users if an admin
-    /// is in the group, because then the group's memory is unlimited.
-    private func limitedUsers(of key: ConsumerKey) -> [String] {
-        guard let group = consumers.groups[key], group.principal(where: context.access.isAdmin) == nil else {
-            return []
-        }
-        return group.counts.userNames
-    }
+    private func payerCandidates(of key: ConsumerKey) -> [String] { consumers.groups[key]?.payerCandidates ?? [] }
 
     /// Chooses the user who is charged for a consumer group's memory. `dispatcher` is the consumer that hands out the
     /// group's messages.
     func assignMemory(of dispatcher: Consumer) {
-        let (users, limit) = (limitedUsers(of: dispatcher.key), groupMemoryLimit)
-        consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
+        var users: [String] = payerCandidates(of: dispatcher.key)
+        // The current payer may be the only user who has room for the group's positions.
+        if !users.isEmpty, let payer = consumers.groupMemory.payer(of: dispatcher.id),
+            consumers.groups[dispatcher.key]?.counts[payer] != 0
+        {
+            users.append(payer)
+        }
+        consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: groupMemoryLimit)
     }
 
     /// Updates the recorded memory use of a group's dispatcher, and enforces the limits. Ignores other consumers.
@@ -53,6 +52,7 @@ final class GroupMemoryLimiter {
         assignMemory(of: dispatcher)
         if consumers.groupMemory.exceedsMessages(id, limit: limit) {
             dispatcher.window.unloadMessages()
+            consumers.groups[dispatcher.key]?.rotatePayerCandidates()
             consumers.groupMemory.update(id, to: dispatcher.memoryUsage)
         }
         // Do not close the dispatcher here, because the caller is still using it. Set a timer that closes it.
@@ -63,12 +63,16 @@ final class GroupMemoryLimiter {
         consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
     }
 
-    /// Whether a group that was closed to save memory must stay closed. It stays closed while all of its users are at
-    /// their memory limit for cursors.
+    /// Whether a group that was closed to save memory must stay closed. It stays closed until it finds a user who is
+    /// below the memory limit for cursors. In a large group, each call tries other users.
     func staysSuspended(_ key: ConsumerKey) -> Bool {
         guard consumers.groups[key]?.isSuspended == true else { return false }
-        let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)
-        return !users.isEmpty && !users.contains { consumers.groupMemory.hasRoomForPositions($0, limit: limit) }
+        let (users, limit) = (payerCandidates(of: key), groupMemoryLimit)
+        if users.isEmpty || users.contains(where: { consumers.groupMemory.hasRoomForPositions($0, limit: limit) }) {
+            return false
+        }
+        consumers.groups[key]?.rotatePayerCandidates()
+        return true
     }
 }
 
