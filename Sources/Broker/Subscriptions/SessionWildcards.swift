@@ -30,6 +30,8 @@ struct SessionWildcards {
 
     var isEmpty: Bool { levelCount == 0 }
 
+    var count: Int { shapes.values.reduce(0, +) }
+
     /// The units of work needed to match one topic against these filters. The value is 1 unless the filters have many
     /// levels. An event loop does about ``ShardSettings/TopicLimits/perTurn`` units in one iteration.
     var costPerTopic: Int { 1 + levelCount / Self.levelsPerUnitOfWork }
@@ -63,6 +65,12 @@ struct SessionWildcards {
         if let first, first.matches(topic) { found.append(first) }
         others?.forEachMatch(for: topic) { filter, _ in found.append(filter) }
         return found
+    }
+
+    /// Returns a walk that visits every topic that the filters match, and as few others as possible.
+    func makeNameWalk() -> NameWalk {
+        guard count <= NameWalk.wildcardLimit else { return NameWalk() }
+        return NameWalk(covering: (first.map { [$0] } ?? []) + (others?.filters ?? [])) ?? NameWalk()
     }
 
     /// Adds a filter that the session does not have yet.

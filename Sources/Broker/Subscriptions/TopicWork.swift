@@ -46,20 +46,21 @@ package final class TopicWork {
     package struct Leaving {
         let filters: [TopicFilter]
         let reference: RequestReference
-        var topics: LeftTopics
+        /// The wildcards that the client has unsubscribed from.
+        let wildcards: FilterTree<Void>
+        /// Either walk finds all topics that the session must leave. It is not known which one is shorter, so they take
+        /// turns until one has finished.
+        var feeds: FeedWalk
+        /// Nil if the wildcards do not narrow down the topics.
+        var names: NameWalk?
         /// The cost of checking one topic, in units of work. The check includes matching the topic against the
         /// wildcards that the client has unsubscribed from.
         let costPerTopic: Int
-    }
 
-    /// After a client unsubscribes from wildcards, its session may have to stop following the matching topics. This
-    /// value says which topics remain to be checked.
-    enum LeftTopics {
-        /// The topics that match a filter and whose names sort after `after`.
-        case matching(TopicFilter, after: TopicName?)
-        /// The session's topics that the walk has not reached yet, if they match a wildcard in the tree. The tree holds
-        /// the wildcards that the client has unsubscribed from.
-        case among(FeedWalk, FilterTree<Void>)
+        /// How many topics a walk visits before the other one continues.
+        static let stride = 32
+
+        var isFinished: Bool { feeds.isFinished || names?.isFinished == true }
     }
 
     /// The remaining work of rechecking a session's read permissions.
@@ -69,8 +70,8 @@ package final class TopicWork {
         /// Whether to also look for topics that the session could not read before, but may read now. If such a topic
         /// matches one of the session's wildcards, the session starts to receive its messages.
         var offersTopics = true
-        /// The last topic name that was compared with the session's wildcards. The search continues after this name.
-        var last: TopicName?
+        /// The search for such topics; nil until it begins.
+        var names: NameWalk?
     }
 
     /// How many more topics can be processed in this iteration of the event loop.
@@ -171,7 +172,7 @@ package final class TopicWork {
         }
         let revocation = AccessCheck(walk: FeedWalk(startingAt: start), offersTopics: false)
         jobs[connection, default: Deque()].prepend(.checkAccess(revocation))
-        if case .checkAccess(let check)? = jobs[existing: connection].last, check.offersTopics, check.last == nil {
+        if case .checkAccess(let check)? = jobs[existing: connection].last, check.offersTopics, check.names == nil {
             return
         }
         jobs[existing: connection].append(.checkAccess(AccessCheck(walk: .finished)))

@@ -370,28 +370,21 @@ final class TopicWorker {
     {
         var leaving = leaving
         let cost = leaving.costPerTopic
-        let isDone: Bool
-        switch leaving.topics {
-        case .matching(let filter, let last):
-            let portion = context.topics.names.matching(filter, after: last, limit: topicWork.topicsLeft(costing: cost))
-            topicWork.spend(portion.count, costing: cost)
-            for topic in portion.names.compactMap({ context.topics.index(of: $0) }) {
+        while !leaving.isFinished {
+            guard !topicWork.isExhausted else { return .leave(leaving) }
+            let limit: Int = min(TopicWork.Leaving.stride, topicWork.topicsLeft(costing: cost))
+            var (names, steps) = leaving.names?.nextPortion(of: context.topics.names, limit: limit) ?? ([], 0)
+            if !leaving.isFinished {
+                let feeds: [TopicIndex] = leaving.feeds.nextPortion(of: context.sessions[sessionIndex], limit: limit)
+                names += feeds.compactMap { context.topics[ifKnown: $0]?.name }
+                steps += feeds.count
+            }
+            topicWork.spend(steps, costing: cost)
+            for name in names where leaving.wildcards.hasMatch(for: name) {
+                guard let topic = context.topics.index(of: name) else { continue }
                 subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
             }
-            leaving.topics = .matching(filter, after: portion.last)
-            isDone = portion.last == nil
-        case .among(var walk, let filters):
-            let limit = topicWork.topicsLeft(costing: cost)
-            let portion = walk.nextPortion(of: context.sessions[sessionIndex], limit: limit)
-            topicWork.spend(portion.count, costing: cost)
-            for topic in portion {
-                guard let name = context.topics[ifKnown: topic]?.name, filters.hasMatch(for: name) else { continue }
-                subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
-            }
-            leaving.topics = .among(walk, filters)
-            isDone = walk.isFinished
         }
-        guard isDone else { return .leave(leaving) }
         let connection = context.sessions[sessionIndex].connection
         context.sessions[sessionIndex].completeDeferredReply()
         context.sessions[sessionIndex].release(bytes: leaving.filters.pendingBytes + leaving.reference.pendingBytes)
@@ -418,17 +411,20 @@ final class TopicWorker {
         }
         guard !topicWork.isExhausted else { return .checkAccess(check) }
         let cost = context.sessions[sessionIndex].wildcards.costPerTopic
-        let names = context.topics.names.matching(nil, after: check.last, limit: topicWork.topicsLeft(costing: cost))
-        topicWork.spend(names.count, costing: cost)
-        for name in names.names {
+        var walk: NameWalk = check.names ?? context.sessions[sessionIndex].wildcards.makeNameWalk()
+        let (names, steps) = walk.nextPortion(of: context.topics.names, limit: topicWork.topicsLeft(costing: cost))
+        // Preparing the walk has visited the wildcards.
+        let preparation: Int = check.names == nil ? context.sessions[sessionIndex].wildcards.count : 0
+        topicWork.spend(steps + preparation, costing: cost)
+        for name in names {
             guard let topic = context.topics.index(of: name), context.sessions[sessionIndex].feeds[topic] == nil else {
                 continue
             }
             let filters = context.sessions[sessionIndex].wildcards.matching(name)
             subscriptionLifecycle.joinByWildcard(sessionIndex, topic, matching: filters, isNew: false, &turn)
         }
-        check.last = names.last
-        return names.last == nil ? nil : .checkAccess(check)
+        check.names = walk
+        return walk.isFinished ? nil : .checkAccess(check)
     }
 
     /// Ends subscriptions. A subscription to one topic ends immediately. A wildcard can match many topics, so this
@@ -467,16 +463,10 @@ final class TopicWorker {
         for topic in names.compactMap({ context.topics.index(of: $0) }).sorted() {
             subscriptionLifecycle.refresh(sessionIndex, topic, &turn)
         }
-        if wildcards.count == 1, wildcards[0].literalParent != nil {
-            let left = TopicWork.LeftTopics.matching(wildcards[0], after: nil)
-            return TopicWork.Leaving(filters: filters, reference: reference, topics: left, costPerTopic: cost)
-        }
-        // Put the wildcards in a tree, so that each topic of the session is checked only once against all of them.
-        var tree = FilterTree<Void>()
-        for filter in wildcards { tree[filter] = () }
-        let walk: FeedWalk = wildcards.isEmpty ? .finished : FeedWalk()
+        // Put the wildcards in a tree, so that each topic is checked only once against all of them.
         return TopicWork.Leaving(
-            filters: filters, reference: reference, topics: .among(walk, tree), costPerTopic: cost)
+            filters: filters, reference: reference, wildcards: FilterTree<Void>(wildcards), feeds: FeedWalk(),
+            names: NameWalk(covering: wildcards), costPerTopic: cost)
     }
 
     /// Asks the log for the subscription's start position in each of the given topics. This step is skipped if the

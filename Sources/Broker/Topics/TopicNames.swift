@@ -48,18 +48,23 @@ struct TopicNames {
     /// the names under `a/b` are checked.
     ///
     /// - Parameters:
-    ///   - filter: nil for all names.
     ///   - last: the name at which the previous page ended; nil for the first page.
     ///   - limit: the maximum number of names to check. Names that do not match count too.
-    func matching(_ filter: TopicFilter?, after last: TopicName? = nil, limit: Int) -> Portion {
+    func matching(_ filter: TopicFilter, after last: TopicName? = nil, limit: Int) -> Portion {
+        portion(under: filter.literalParent, after: last, limit: limit) { filter.matches($0) }
+    }
+
+    /// Like ``matching(_:after:limit:)``, but checks `parent` and the names below it. Pass nil to check all names.
+    func portion(under parent: TopicName?, after last: TopicName?, limit: Int, where isIncluded: (TopicName) -> Bool)
+        -> Portion
+    {
         var portion = Portion()
-        let parent = filter?.literalParent
         let parentPosition = TopicName.Position(parent)
         if let parent, last == nil {
             // The filter "a/#" also matches the name "a". Look up "a" separately, because unrelated names such as "a-b"
             // sort between "a" and "a/b".
             forEach(from: parentPosition) { name in
-                if name == parent, filter?.matches(name) == true { portion.names.append(name) }
+                if name == parent, isIncluded(name) { portion.names.append(name) }
                 return false
             }
         }
@@ -76,7 +81,7 @@ struct TopicNames {
             }
             portion.count += 1
             lookedAt = name
-            if filter?.matches(name) ?? true { portion.names.append(name) }
+            if isIncluded(name) { portion.names.append(name) }
             return true
         }
         return portion
