@@ -151,6 +151,8 @@ private final class Crowd {
     private(set) var refusals: [Refusal] = []
     /// The number by which the last responder answers its request.
     private var lastRequest: UInt64 = 0
+    /// The last message that a group member must acknowledge.
+    private var lastWork: (worker: ConnectionID, number: UInt64)?
     /// The local sequence number up to which records are replicated.
     private var replicatedThrough: UInt64 = 0
     private var nextIndex: UInt32 = 100_000
@@ -180,8 +182,9 @@ private final class Crowd {
         fillPresence()
         fillTopics()
         fillPendingRequests()
-        bench.onNotice = { [unowned self] _, notice in
+        bench.onNotice = { [unowned self] connection, notice in
             if case .request(let request) = notice { lastRequest = request.replyTo }
+            if case .work(let work) = notice, let number = work.acknowledgementID { lastWork = (connection, number) }
         }
     }
 
@@ -447,7 +450,7 @@ private final class Crowd {
             }
         case .request: return count(ask)
         case .reply: return reply()
-        case .acknowledge: return count(.acknowledge(UInt64(attempt)))
+        case .acknowledge: return acknowledge()
         case .instruct:
             let instruction = UserInstruction(user: "nobody", dialect: "Live", payload: [])
             return count(.instruct(instruction), from: newcomer("root", role: AccessPolicy.admin))
@@ -501,6 +504,16 @@ private final class Crowd {
                 shard.verified(client, reference, .success(same), at: bench.now, into: &effects)
             }
         }
+    }
+
+    /// Acknowledges a message in one of the groups of ``fillGroups()``.
+    private func acknowledge() -> Int? {
+        lastWork = nil
+        bench.publish("desks/0", "1")
+        bench.deliver()
+        while bench.hasWorkLeft { bench.turn() }
+        #expect(lastWork != nil)
+        return count(.acknowledge(lastWork?.number ?? 0), from: lastWork?.worker)
     }
 
     private func reply() -> Int? {

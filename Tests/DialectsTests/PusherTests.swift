@@ -71,7 +71,8 @@ struct PusherConversationTests {
         let memberBytes = conversation.heldBytes - idleBytes
         #expect(memberBytes >= 500)
         let key = PresenceKey(.member, in: topic, connection: "2")
-        let event = PresenceEvent(.joined, key, entry, node: "a", count: 2, isNewUser: true)
+        let other = PresenceEntry(user: "eve", since: entry.since, state: entry.state)
+        let event = PresenceEvent(.joined, key, other, node: "a", count: 2, isNewUser: true)
         _ = conversation.steps(for: Notice.presence(event), on: nil)
         #expect(conversation.heldBytes == idleBytes + 2 * memberBytes)
 

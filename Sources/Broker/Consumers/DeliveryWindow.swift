@@ -123,8 +123,9 @@ package struct DeliveryWindow {
         guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
         deliveries.shrinkIfSparse()
         inFlight?.remove(number, member: delivery.member)
-        if delivery.deadline == nil, !aside.remove(delivery), let index = queue.firstIndex(of: number) {
-            queue.remove(at: index)
+        if delivery.deadline == nil, !aside.remove(delivery) {
+            let index: Int = queueIndex(for: delivery.id)
+            if index < queue.count, queue[index] == number { queue.remove(at: index) }
         }
         if let user = delivery.user { shares?.remove(bytes: delivery.size, from: user) }
         subtractSize(of: delivery)
@@ -158,8 +159,20 @@ package struct DeliveryWindow {
         enqueue(delivery.id)
     }
 
-    private mutating func enqueue(_ id: PendingDelivery.ID) {
-        queue.insert(id.number, at: queue.firstIndex { deliveries[existing: $0].id.serial > id.serial } ?? queue.count)
+    private mutating func enqueue(_ id: PendingDelivery.ID) { queue.insert(id.number, at: queueIndex(for: id)) }
+
+    /// The place of a delivery in `queue`, which is sorted by serial number. It is usually the front.
+    private func queueIndex(for id: PendingDelivery.ID) -> Int {
+        func isBefore(_ number: UInt16) -> Bool {
+            number != id.number && deliveries[existing: number].id.serial < id.serial
+        }
+        guard let first = queue.first, isBefore(first) else { return 0 }
+        var (low, high) = (1, queue.count)
+        while low < high {
+            let middle: Int = (low + high) / 2
+            if isBefore(queue[middle]) { low = middle + 1 } else { high = middle }
+        }
+        return low
     }
 
     /// Returns the deliveries whose deadline has passed, newest first. The caller must requeue or remove them.

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The messages that have used up their attempts and are not yet written to a dead-letter topic. All queue groups of an
@@ -16,7 +17,9 @@ package struct DeadLetterQueue {
 
     private let limit: Int
     private let retryDelay: Duration
-    private var queued: [Letter] = []
+    /// The group of each queued letter, oldest first.
+    private var queued = Deque<GroupKey>()
+    private var lettersOfGroups: [GroupKey: Deque<GroupDispatcher.Work>] = [:]
     private var queuedBytes = 0
     private var stalled: Set<GroupKey> = []
     /// The stalled groups that must not try to write a dead letter before `retryAt`.
@@ -36,24 +39,27 @@ package struct DeadLetterQueue {
     package var isFull: Bool { queued.count >= limit || queuedBytes >= Self.byteLimit }
 
     /// Returns the queued letters of one group.
-    package func letters(of key: GroupKey) -> [GroupDispatcher.Work] { queued.filter { $0.key == key }.map(\.work) }
+    package func letters(of key: GroupKey) -> [GroupDispatcher.Work] { Array(lettersOfGroups[key] ?? []) }
 
     /// Adds a letter to the end of the queue.
     package mutating func append(_ work: GroupDispatcher.Work, of key: GroupKey) {
-        queued.append((key, work))
+        queued.append(key)
+        lettersOfGroups[key, default: []].append(work)
         queuedBytes += work.loadedBytes
     }
 
     /// Removes and returns the letters for one round, oldest first.
     package mutating func drain() -> [Letter] {
-        var (count, bytes) = (0, 0)
-        while count < queued.count, bytes < Self.bytesPerRound {
-            bytes += queued[count].work.loadedBytes
-            count += 1
+        var (letters, bytes): ([Letter], Int) = ([], 0)
+        while bytes < Self.bytesPerRound, let key = queued.popFirst() {
+            let work: GroupDispatcher.Work = lettersOfGroups[existing: key].removeFirst()
+            if lettersOfGroups[existing: key].isEmpty { lettersOfGroups[key] = nil }
+            bytes += work.loadedBytes
+            letters.append((key, work))
         }
         queuedBytes -= bytes
-        defer { queued = Array(queued.dropFirst(count)) }
-        return Array(queued.prefix(count))
+        if queued.isEmpty { (queued, lettersOfGroups) = ([], [:]) }  // frees their capacity
+        return letters
     }
 
     /// Returns how many dead letters a group may add now; nil if it must wait.
@@ -90,7 +96,7 @@ package struct DeadLetterQueue {
     /// - Parameter exhaustedCount: how many unwritten dead letters the group keeps outside this queue.
     package mutating func admitDispatch(of key: GroupKey, exhaustedCount: Int) -> Bool {
         guard stalled.contains(key) else { return true }
-        let unwritten = exhaustedCount + queued.count { $0.key == key }
+        let unwritten = exhaustedCount + (lettersOfGroups[key]?.count ?? 0)
         guard unwritten < limit else { return false }
         // End the stall if no dead letters are left to write. The messages that caused the stall may be gone by now,
         // for example because they have expired.

@@ -78,12 +78,7 @@ final class GroupMemberHandler {
     /// Call this before the member leaves. Otherwise, the group would assume that the member has received these
     /// messages.
     private func declineHeldDeliveries(to connection: ConnectionID, in name: TopicName?, _ turn: inout Turn) {
-        guard heldDeliveries.hasWork(for: connection) else { return }
-        let removed = heldDeliveries.remove(where: { entry in
-            guard case .queueGroup(let work) = entry.delivery else { return false }
-            return work.connection == connection && (name == nil || work.key.topic == name)
-        })
-        for delivery in removed { decline(delivery, &turn) }
+        for delivery in heldDeliveries.removeWork(for: connection, in: name) { decline(delivery, &turn) }
     }
 
     private func deliverNow(_ delivery: HeldDeliveries.Delivery, _ turn: inout Turn) {

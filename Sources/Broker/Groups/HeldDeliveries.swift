@@ -39,37 +39,57 @@ package struct HeldDeliveries {
         }
     }
 
-    /// The waiting deliveries, oldest first.
-    private var entries: [Entry] = []
+    /// The waiting deliveries, oldest first. ``removeWork(for:in:)`` leaves nil entries. They count towards
+    /// ``countLimit`` until the next check.
+    private var entries: [Entry?] = []
+    private var count = 0
     private var bytes = 0
-    /// The connections that the waiting deliveries of queue groups are meant for.
-    private var workers: Set<ConnectionID> = []
+    /// The positions of the deliveries of queue groups in `entries`, by receiver and topic.
+    private var positions: [ConnectionID: [TopicName: [Int]]] = [:]
     /// The nodes (as id and epoch) on which the waiting messages were published.
     package private(set) var origins: Set<Origin> = []
 
     package init() {}
 
-    /// Whether a queue group's delivery waits for this connection.
-    func hasWork(for connection: ConnectionID) -> Bool { workers.contains(connection) }
-
-    package var isEmpty: Bool { entries.isEmpty }
+    package var isEmpty: Bool { count == 0 }
 
     package var isFull: Bool { entries.count >= Self.countLimit || bytes >= Self.byteLimit }
 
     /// The topics of the waiting messages.
-    var topics: Set<TopicName> { Set(entries.compactMap { $0.delivery.record.message?.topic }) }
+    var topics: Set<TopicName> { Set(entries.compactMap { $0?.delivery.record.message?.topic }) }
 
     package mutating func append(_ entry: Entry) {
+        if case .queueGroup(let work) = entry.delivery {
+            positions[work.connection, default: [:]][work.key.topic, default: []].append(entries.count)
+        }
         entries.append(entry)
+        count += 1
         bytes += entry.delivery.record.payloadCount
         origins.insert(entry.delivery.record.origin)
-        if case .queueGroup(let work) = entry.delivery { workers.insert(work.connection) }
+    }
+
+    /// Removes and returns the deliveries of queue groups to one connection, in the order of arrival.
+    ///
+    /// - Parameter topic: nil for all topics.
+    package mutating func removeWork(for connection: ConnectionID, in topic: TopicName?) -> [Delivery] {
+        guard positions[connection] != nil else { return [] }
+        let found: [Int] =
+            if let topic {
+                positions[existing: connection].removeValue(forKey: topic) ?? []
+            } else {
+                positions.removeValue(forKey: connection)?.values.joined().sorted() ?? []
+            }
+        let removed: [Delivery] = found.compactMap { entries[$0].take()?.delivery }
+        count -= removed.count
+        for delivery in removed { bytes -= delivery.record.payloadCount }
+        if isEmpty { self = HeldDeliveries() }
+        return removed
     }
 
     /// Removes and returns the deliveries that match, in the order of arrival.
     package mutating func remove(where matches: (Entry) -> Bool) -> [Delivery] {
-        guard entries.contains(where: matches) else { return [] }
-        let all = entries
+        guard entries.contains(where: { $0.map(matches) ?? true }) else { return [] }
+        let all: [Entry] = entries.compactMap { $0 }
         self = HeldDeliveries()
         var removed: [Delivery] = []
         for entry in all {

@@ -1,4 +1,3 @@
-import DequeModule
 import Model
 
 /// Limits how much SQL an event loop parses for all its connections, so that the loop has time for other work.
@@ -29,9 +28,9 @@ struct ParsingQueue {
     /// `timePerByte` for each of its bytes.
     private var end = MonotonicTime.zero
     /// The senders that have waiting connections. The first one has the next turn.
-    private var order: Deque<Sender> = []
+    private var order = ArrivalList<Sender>()
     /// The waiting connections of each sender, oldest first.
-    private var waiting: [Sender: Deque<ConnectionID>] = [:]
+    private var waiting: [Sender: ConnectionList] = [:]
     private var senders: [ConnectionID: Sender] = [:]
 
     init(_ length: Length) { self.length = length }
@@ -46,8 +45,8 @@ struct ParsingQueue {
     mutating func enqueue(_ connection: ConnectionID, of sender: Sender, _ turn: inout Turn) {
         guard senders[connection] == nil else { return }
         senders[connection] = sender
-        if waiting[sender] == nil { order.append(sender) }
-        waiting[sender, default: []].append(connection)
+        order.append(sender)
+        waiting[sender].append(connection)
         turn.schedule(.parsing(length), at: end)
     }
 
@@ -60,16 +59,14 @@ struct ParsingQueue {
         }
         remove(connection)
         // If the sender has more connections, they wait until all other senders have had a turn.
-        if waiting[sender] != nil { order.append(order.removeFirst()) }
+        order.moveToEnd(sender)
         return connection
     }
 
     mutating func remove(_ connection: ConnectionID) {
         guard let sender = senders.discard(connection) else { return }
-        if let index = waiting[sender]?.firstIndex(of: connection) { waiting[sender]?.remove(at: index) }
-        guard waiting[sender]?.isEmpty == true else { return }
-        waiting[sender] = nil
-        if let index = order.firstIndex(of: sender) { order.remove(at: index) }
+        waiting[sender].remove(connection)
+        if waiting[sender] == nil { order.remove(sender) }
     }
 
     private func hasTime(at now: MonotonicTime) -> Bool { end <= now + Self.timePerByte * Self.burstBytes }

@@ -28,6 +28,8 @@ struct RowDeletionQueue {
 
     private var items: [Item] = []
     private var byteCount = 0
+    /// The number of items of each connection.
+    private var counts: [ConnectionID: Int] = [:]
 
     var isEmpty: Bool { items.isEmpty }
 
@@ -37,12 +39,13 @@ struct RowDeletionQueue {
     /// The waiting publishes, in order.
     var entries: [PublishBatch.Entry] { items.map(\.entry) }
 
-    func hasWrites(from connection: ConnectionID) -> Bool { items.contains { $0.entry.connection == connection } }
+    func hasWrites(from connection: ConnectionID) -> Bool { counts[connection] != nil }
 
     mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
         let row = NameHash(of: draft.key ?? "")
         items.append(Item(draft: draft, entry: entry, state: draft.endsRow ? .unread : .ready, row: row))
         byteCount += draft.memorySize
+        counts[entry.connection, default: 0] += 1
     }
 
     /// The queue index and row key of the next deletion that may read its row's last value from the log. Nil if there
@@ -79,7 +82,11 @@ struct RowDeletionQueue {
     mutating func removeReady() -> [(draft: Draft, entry: PublishBatch.Entry)] {
         let ready = items.prefix { $0.state == .ready }.map { (draft: $0.draft, entry: $0.entry) }
         items.removeFirst(ready.count)
-        byteCount -= ready.reduce(0) { $0 + $1.draft.memorySize }
+        for (draft, entry) in ready {
+            byteCount -= draft.memorySize
+            let count: Int = counts[existing: entry.connection] - 1
+            counts[entry.connection] = count > 0 ? count : nil
+        }
         return ready
     }
 }

@@ -60,6 +60,8 @@ package final class NewLoomConversation: TranslatingDialect {
     private var requestsToSend: [Request] = []
     /// The publish commands that wait for a reply, by request number.
     private var messages: [UInt32: Command.Publish] = [:]
+    /// The size of the payloads in `messages`.
+    private var messageBytes = 0
     private var lastNumber: UInt32 = 0
 
     package init(_ endpoint: Endpoint) {
@@ -69,7 +71,7 @@ package final class NewLoomConversation: TranslatingDialect {
         }
     }
 
-    package var heldBytes: Int { messages.values.reduce(heldRequestBytes) { $0 + $1.payload.count } }
+    package var heldBytes: Int { heldRequestBytes + messageBytes }
 
     package var authenticationGate: AuthenticationGate? { nil }
 
@@ -113,13 +115,18 @@ package final class NewLoomConversation: TranslatingDialect {
         return requestsToSend
     }
 
+    private func setMessage(_ publish: Command.Publish?, for number: UInt32) {
+        messageBytes += (publish?.payload.count ?? 0) - (messages[number]?.payload.count ?? 0)
+        messages[number] = publish
+    }
+
     private func read(_ text: [UInt8]) throws(Refusal) -> Request {
         let message = try NewLoomMessage(text, endpoint)
         switch message.content {
         case .message(let topic, let payload):
             lastNumber &+= 1
             let publish = Command.Publish(topic: topic, payload: payload)
-            messages[lastNumber] = publish
+            setMessage(publish, for: lastNumber)
             return Request(
                 reference: RequestReference(id: nil, method: "message", batch: lastNumber), command: .publish(publish))
         case .status(let topic, let payload):
@@ -148,7 +155,7 @@ package final class NewLoomConversation: TranslatingDialect {
         case .pong: return [NewLoomReplies.heartbeat]
         case .refused(let refusal): return refused(refusal, reference)
         default:
-            if reference.method != Self.creation, let number = reference.batch { messages[number] = nil }
+            if reference.method != Self.creation, let number = reference.batch { setMessage(nil, for: number) }
             return []
         }
     }
@@ -164,15 +171,17 @@ package final class NewLoomConversation: TranslatingDialect {
         if reference.method == Self.creation {
             // Another client has just created the topic.
             if case .topicExists = refusal { return [] }
-            messages[number] = nil
+            setMessage(nil, for: number)
             return error
         }
         // If `messages` has no entry, the client already got an error for this message, so send no second one. This can
         // happen when the topic is missing. The code below then sends two requests: create the topic, and publish
         // again. If the first request fails, so does the second.
-        guard let publish = messages.removeValue(forKey: number) else { return [] }
-        guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
-        messages[number] = publish
+        guard let publish = messages[number] else { return [] }
+        guard case .topicUnknown(let topic) = refusal, reference.method == "message" else {
+            setMessage(nil, for: number)
+            return error
+        }
         requestsToSend += [
             Request(
                 reference: RequestReference(id: nil, method: Self.creation, batch: number),

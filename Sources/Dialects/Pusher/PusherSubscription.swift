@@ -32,7 +32,33 @@ struct PusherSubscription {
         var stage = Stage.reserving
         var position: Cursor?
         var cache: PusherCacheSearch?
-        var members: [MemberIdentity]?
+        var members: Members?
+    }
+
+    /// The other users in a presence channel, in the order in which they joined.
+    private struct Members {
+        /// The approximate memory of a member without its state.
+        private static let overhead = 2 * MemoryLayout<MemberIdentity>.stride
+
+        private var users = ArrivalList<String>()
+        private var states: [String: [UInt8]] = [:]
+        private(set) var byteCount = 0
+
+        init(_ members: [MemberIdentity]) { for member in members { insert(member) } }
+
+        var all: [MemberIdentity] { users.map { MemberIdentity(user: $0, state: states[$0] ?? []) } }
+
+        mutating func insert(_ member: MemberIdentity) {
+            guard users.append(member.user) else { return }
+            states[member.user] = member.state
+            byteCount += Self.overhead + member.state.count
+        }
+
+        mutating func remove(_ user: String) {
+            guard let state = states.removeValue(forKey: user) else { return }
+            users.remove(user)
+            byteCount -= Self.overhead + state.count
+        }
     }
 
     private enum Stage { case reserving, searchingCache, listingMembers, joining }
@@ -55,9 +81,7 @@ struct PusherSubscription {
     /// cached event.
     var heldBytes: Int {
         guard let setup else { return 0 }
-        let memberBytes: Int =
-            setup.members?.reduce(0) { $0 + MemoryLayout<MemberIdentity>.stride + $1.state.count } ?? 0
-        return memberBytes + (setup.cache?.found?.payloadCount ?? 0)
+        return (setup.members?.byteCount ?? 0) + (setup.cache?.found?.payloadCount ?? 0)
     }
 
     var isConfirmed: Bool { setup == nil }
@@ -83,7 +107,7 @@ struct PusherSubscription {
             guard channel.isCache else { break }
             setup.position = cursors.first?.cursor
             setup.cache = PusherCacheSearch(channel.topic, through: setup.position)
-        case (.listingMembers, .presence(_, let list)): setup.members = try otherMembers(in: list)
+        case (.listingMembers, .presence(_, let list)): setup.members = Members(try otherMembers(in: list))
         case (.joining, .subscribed):
             self.setup = nil
             return confirmation(setup)
@@ -136,7 +160,8 @@ struct PusherSubscription {
     }
 
     private func confirmation(_ setup: Setup) -> Progress {
-        let success = PusherFrames.subscribed(channel.name, members: identity.map { (setup.members ?? []) + [$0] })
+        let members: [MemberIdentity]? = identity.map { (setup.members?.all ?? []) + [$0] }
+        let success = PusherFrames.subscribed(channel.name, members: members)
         guard let cache = setup.cache else { return .confirmed([success], isCacheMiss: false) }
         let cached = cache.found?.message.map { PusherFrames.event($0, in: channel.name) }
         return .confirmed([success, cached ?? PusherFrames.cacheMiss(channel.name)], isCacheMiss: cached == nil)
@@ -150,11 +175,11 @@ struct PusherSubscription {
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {
-            setup?.members?.removeAll { $0.user == user }
+            setup?.members?.remove(user)
             frames.append(PusherFrames.memberRemoved(user, from: channel.name))
         }
         if event.isNewUser, isOther(event.entry.user) {
-            setup?.members?.append(MemberIdentity(user: event.entry.user, state: event.entry.state))
+            setup?.members?.insert(MemberIdentity(user: event.entry.user, state: event.entry.state))
             frames.append(PusherFrames.memberAdded(event.entry, to: channel.name))
         }
         return isConfirmed || isRepeated ? frames : []

@@ -269,6 +269,24 @@ struct HeldDeliveriesTests {
         }
         #expect(numbers == [1, 2] && !held.isFull && held.origins == [TestLedger.origin(3)])
     }
+
+    @Test("are returned only once, and only if they are meant for the member that leaves")
+    func leavingMember() {
+        var held = HeldDeliveries()
+        func append(_ number: UInt64) {
+            held.append(HeldDeliveries.Entry(delivery: .queueGroup(groupDelivery(number)), deadline: .zero))
+        }
+        for number: UInt64 in 1...3 { append(number) }
+        var counts: [Int] = []
+        counts.append(held.removeWork(for: .number(2), in: nil).count)
+        counts.append(held.removeWork(for: .number(1), in: topic("other")).count)
+        counts.append(held.removeWork(for: .number(1), in: topic("work")).count)
+        #expect(held.isEmpty && held.origins.isEmpty)
+        append(4)
+        counts.append(held.removeWork(for: .number(1), in: nil).count)
+        counts.append(held.remove { _ in true }.count)
+        #expect(counts == [0, 0, 3, 1, 0])
+    }
 }
 
 @Suite("The partitions that a node gives to groups")
