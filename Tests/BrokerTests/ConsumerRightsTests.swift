@@ -79,6 +79,72 @@ struct ConsumerRightsTests {
         #expect(bench.ledger.head(topic("b/1")).isEmpty)
     }
 
+    /// Leaves a stored consumer whose will for `b/1` is not due yet.
+    private func closeWithPendingWill(as principal: Principal, isRetained: Bool = false) {
+        let client = bench.open(0, principal)
+        var options = ConsumerOptions(name: "c", resumes: true, expiry: .seconds(600), window: 1)
+        var will = Command.Publish(topic: topic("b/1"), payload: [48])
+        if isRetained { will.headers = [RetainedMessage.marker] }
+        options.will = LastWill(will, delay: .seconds(600))
+        bench.send(.consumer(.open(options)), from: client)
+        bench.replicateAll()
+        bench.close(client)
+        bench.replicateAll()
+    }
+
+    /// Where a consumer is reset, which publishes its will.
+    enum Place: CaseIterable { case sameNode, afterRestart, otherNode }
+
+    @Test(
+        "publishes its will only if the topic's mask still lets its user publish",
+        arguments: Place.allCases, ["guest", "alice", "staff", "admin"])
+    func willAfterNewMask(place: Place, user: String) throws {
+        let principal = Principal(user: user, groups: [user], roles: [user == "admin" ? AccessPolicy.admin : "user"])
+        closeWithPendingWill(as: principal)
+        var node = bench
+        if place == .otherNode {
+            node = peer()
+            node.create("b/1")
+        } else if place == .afterRestart {
+            bench.ledger.home = Origin(node: bench.ledger.home.node, epoch: Epoch(rawValue: 2 << 16))
+            node = Bench(ledger: bench.ledger)
+            node.run { [node] in $0.startQueueGroups(at: node.now, into: &$1) }
+        }
+        let mask = PermissionMask(guest: .read, owner: .all, group: .all)
+        _ = try node.ledger.changeTopic(topic("b/1"), retention: nil, permission: mask).get()
+        node.deliver()
+        let successor = node.openConsumer(1, as: principal, resumes: false)
+        if place == .otherNode { try exchange(with: node) }
+        #expect(node.lines(successor) == ["created"])
+        #expect(node.ledger.head(topic("b/1")).isEmpty == (user == "guest"))
+    }
+
+    @Test(
+        "does not retain its will on a node that cannot check it, because it lacks the topic", arguments: [false, true])
+    func retainedWill(hasTopic: Bool) throws {
+        closeWithPendingWill(as: full, isRetained: true)
+        let peer = peer()
+        if hasTopic { peer.create("b/1") }
+        _ = peer.openConsumer(0, as: full, resumes: false)
+        try exchange(with: peer)
+        #expect(peer.ledger.records.contains { $0.record.message?.topic == .retained } == hasTopic)
+    }
+
+    @Test("does not publish its will with an owner's rights if another user's topic has taken the name")
+    func willAfterMerge() throws {
+        let alice = Principal(user: "alice", roles: ["user"])
+        closeWithPendingWill(as: alice)
+        let peer = peer()
+        let creation = TopicCreation(
+            name: topic("b/1"), kind: .stream, durability: .disk, owner: "bob", groups: [],
+            settings: TopicSettings(permission: .ownerOnly))
+        _ = try peer.ledger.createTopic(creation).get()
+        peer.deliver()
+        let successor = peer.openConsumer(0, as: alice, resumes: false)
+        try exchange(with: peer)
+        #expect(peer.lines(successor) == ["created"] && peer.ledger.head(topic("b/1")).isEmpty)
+    }
+
     @Test("leaves a client with reduced rights a separate consumer, which outlasts the first")
     func reduced() {
         bench.close(holder(full, of: "a/1", expiry: .seconds(5)))
@@ -175,5 +241,16 @@ struct ConsumerRightsTests {
         let successor = peer.openConsumer(0, as: full)
         #expect(try exchange(with: peer) == WireVersions.consumers)
         #expect(peer.lines(successor) == ["resumed"])
+    }
+
+    @Test("sends its will in the earlier format while a node runs an earlier build")
+    func willInEarlierBuild() throws {
+        closeWithPendingWill(as: full)
+        let peer = peer()
+        for node in [bench, peer] { node.ledger.lowestWireVersion = WireVersions.checkedWills - 1 }
+        peer.create("b/1")
+        _ = peer.openConsumer(0, as: full, resumes: false)
+        #expect(try exchange(with: peer) == WireVersions.consumerRights)
+        #expect(!peer.ledger.head(topic("b/1")).isEmpty)
     }
 }

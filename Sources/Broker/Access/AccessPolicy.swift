@@ -377,6 +377,10 @@ package struct AccessPolicy: Equatable, Sendable {
 
     package func isAdmin(_ principal: Principal) -> Bool { principal.roles.contains(Self.admin) }
 
+    func classes(of principal: Principal, in topic: TopicDefinition) -> UserClasses {
+        isAdmin(principal) ? .admin : topic.classes(of: principal)
+    }
+
     private func isGranted(
         _ action: AccessAction, _ name: TopicName, _ topic: TopicDefinition?, _ principal: Principal
     ) -> Bool {
@@ -512,14 +516,16 @@ extension TopicDefinition {
         return kind == .stream && settings.permission.guest.contains(needed)
     }
 
-    /// Returns the rights that the topic's permission mask gives to `principal`. Everybody gets the guest rights. The
-    /// owner also gets the owner rights. A member of one of the topic's groups also gets the group rights.
+    /// Returns the rights that the topic's permission mask gives to `principal`, whatever its roles.
     fileprivate func rights(of principal: Principal) -> PermissionMask.Rights {
-        let mask = settings.permission
-        var rights = mask.guest
-        if isOwned(by: principal) { rights.formUnion(mask.owner) }
-        if principal.groups.contains(where: { admits(principal, through: $0) }) { rights.formUnion(mask.group) }
-        return rights
+        classes(of: principal).rights(under: settings.permission)
+    }
+
+    /// Whether the principal owns the topic, and whether it is in one of the topic's groups.
+    fileprivate func classes(of principal: Principal) -> UserClasses {
+        var classes: UserClasses = isOwned(by: principal) ? .owner : []
+        if principal.groups.contains(where: { admits(principal, through: $0) }) { classes.insert(.group) }
+        return classes
     }
 
     /// Whether one of the principal's groups gives it the group rights.

@@ -84,7 +84,7 @@ final class ConsumerLifecycle {
     }
 
     /// Validates a will message in the same way as a publish. The checks must run now, because the session no longer
-    /// exists when the will message is published.
+    /// exists when the will message is published. Only the topic's permission mask is checked again then.
     private func prepare(_ will: LastWill, _ sessionIndex: SessionIndex, _ turn: inout Turn) throws(Refusal)
         -> StoredWill
     {
@@ -107,7 +107,9 @@ final class ConsumerLifecycle {
             draft.memorySize * (draft.isRetained ? 2 : 1), context.sessions[sessionIndex].principal
         )
         if let refusal = context.ledger.admitWrite(ofBytes: bytes, for: .wills, by: principal) { throw refusal }
-        return StoredWill(draft: draft, delay: will.delay, generation: topic.generation)
+        return StoredWill(
+            draft: draft, delay: will.delay, generation: topic.generation,
+            classes: context.access.classes(of: principal, in: topic))
     }
 
     func restore(_ consumer: Consumer, generation: UInt64, from snapshot: ConsumerSnapshot?, _ turn: inout Turn) {

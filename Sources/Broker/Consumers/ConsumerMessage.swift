@@ -93,6 +93,7 @@ package enum ConsumerMessage: Sendable {
     var needs: UInt8 {
         switch self {
         case .inquiry(_, let inquiry, _) where inquiry.rights != nil: WireVersions.consumerRights
+        case .answer(_, _, _, let record?, _) where record.will?.classes != nil: WireVersions.checkedWills
         case .answer(_, _, _, let record?, _) where record.rights != nil: WireVersions.consumerRights
         case .denied: WireVersions.consumerRights
         default: WireVersions.consumers
@@ -139,13 +140,15 @@ extension ConsumerMessage {
             writer.origin(peer)
             if let rights = inquiry.rights { writer.consumerRights(rights) }
         case .answer(let key, let number, let origin, let record, let isTaken):
-            writer.u8(record?.rights == nil ? 1 : 11)
+            let classes: UserClasses? = record?.will?.classes
+            writer.u8(classes != nil ? 13 : record?.rights != nil ? 11 : 1)
             writer.consumerKey(key)
             writer.varint(number)
             writer.origin(origin)
             writer.optional(record) { $1.encode(into: &$0) }
             writer.flag(isTaken)
-            if let rights = record?.rights { writer.consumerRights(rights) }
+            if classes != nil || record?.rights != nil { writer.consumerRights(record?.rights) }
+            if let classes { writer.u8(classes.rawValue) }
         case .denied(let key, let number):
             writer.u8(12)
             writer.consumerKey(key)
@@ -177,11 +180,12 @@ extension ConsumerMessage {
             let peer = try reader.origin()
             let rights = kind == 10 ? try reader.consumerRights() : nil
             self = .inquiry(key, Inquiry(origin: origin, number: number, opensAt: time, rights: rights), to: peer)
-        case 1, 11:
+        case 1, 11, 13:
             let (key, number, origin) = try (reader.consumerKey(), reader.varint(), reader.origin())
             var record = try reader.flag() ? ConsumerRecord(from: &reader) : nil
             let isTaken = try reader.flag()
-            if kind == 11 { record?.rights = try reader.consumerRights() }
+            if kind != 1 { record?.rights = try reader.consumerRights() }
+            if kind == 13 { record?.will?.classes = UserClasses(rawValue: try reader.u8()) }
             self = .answer(key, number: number, from: origin, record, isTaken: isTaken)
         case 12: self = try .denied(reader.consumerKey(), number: reader.varint())
         case 2: self = try .admitted(reader.varint(), group: reader.consumerKey())

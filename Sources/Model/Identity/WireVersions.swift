@@ -24,6 +24,7 @@
 /// - Version 18: a node reports how severe its shortage of memory is.
 /// - Version 19: nodes report their positions on request, and tell each other which tables get private rows.
 /// - Version 20: a node asks its peer whether frames were lost before it resends many bytes.
+/// - Version 21: a consumer's will says how its user relates to the will's topic.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -31,7 +32,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...20)
+    package static let spoken = WireVersions(2...21)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -91,6 +92,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let barriers: UInt8 = 19
     /// The first version in which a node answers probes for lost frames.
     package static let lossProbes: UInt8 = 20
+    /// The first version in which a will includes what is needed to check its permission again when it is due.
+    package static let checkedWills: UInt8 = 21
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -428,6 +428,7 @@ package struct ConsumerDirectory {
         // An inquiry without `rights` may come from an older version of Roost, which cannot decode that field. So leave
         // the field out of the answer too.
         if inquiry.rights == nil { record?.rights = nil }
+        if ledger.lowestWireVersion < WireVersions.checkedWills { record?.will?.classes = nil }
         turn.send(
             .answer(key, number: inquiry.number, from: ledger.origin, record, isTaken: isTaken),
             toDirectoryOf: inquiry.origin)

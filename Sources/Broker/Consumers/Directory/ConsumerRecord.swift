@@ -87,7 +87,7 @@ package struct ConsumerRecord: Sendable {
     /// The access rights of the last client that opened the consumer. Nil for a consumer group, and nil if an older
     /// version of Roost wrote the record.
     ///
-    /// This field is encoded last, so that older versions can ignore it.
+    /// This field is encoded after the record, so that older versions can ignore it.
     var rights: ConsumerRights?
 
     /// Roughly how many bytes are written when the record is saved. See also ``memorySize``.
@@ -161,6 +161,9 @@ package struct StoredWill: Sendable {
     /// The generation that the topic had when the node checked the client's permission. If the topic is later deleted
     /// and created again, the node does not publish the will message to the new topic.
     let generation: UInt32
+    /// How the will's user relates to the topic; nil if an older version of Roost wrote the record. Like
+    /// ``ConsumerRecord/rights``, this is encoded after the record, so that older versions can ignore it.
+    var classes: UserClasses?
 
     /// A fixed estimate of the memory for the will's session id and message id, in bytes. The real lengths are ignored,
     /// so that the same will always has the same size when a client reconnects.
@@ -176,11 +179,16 @@ package struct StoredWill: Sendable {
         generation > (ledger.definition(of: draft.topic)?.generation ?? ledger.deletedGeneration(of: draft.topic))
     }
 
-    /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.
+    /// Publishes the will message, unless its topic is unknown, has been deleted, or no longer lets the user publish.
+    /// Throws if the node cannot write at the moment.
     func publish(to ledger: any Ledger) throws(Refusal) {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
         // A fenced node may have outdated permissions, but its ledger would accept the will as an internal record.
         if let reason = ledger.fenceReason { throw .unavailable(reason) }
+        guard let topic = ledger.definition(of: draft.topic), topic.generation == generation, isAllowed(in: topic)
+        else {
+            return
+        }
         if draft.isRetained {
             if let refusal = ledger.reserveMemory(for: draft) { throw refusal }
             // Publish the will message even if there is no room to store it as the retained message.
@@ -188,6 +196,13 @@ package struct StoredWill: Sendable {
         }
         let draft = draft.with(generation: generation, isAdmitted: draft.isRetained)
         for case .failure(.unavailable(let reason)) in ledger.publish([draft]) { throw .unavailable(reason) }
+    }
+
+    private func isAllowed(in topic: TopicDefinition) -> Bool {
+        guard var classes else { return true }
+        // The user's topic has been merged into another user's topic with the same name.
+        if classes.contains(.owner), !topic.hasOwner(draft.publisher) { classes = [] }
+        return classes.rights(under: topic.settings.permission).contains(.execute)
     }
 }
 
@@ -205,6 +220,7 @@ extension ConsumerRecord {
         var bytes = ByteWriter(reservingCapacity: size + 128)
         encode(into: &bytes)
         bytes.consumerRights(rights)
+        if let classes = will?.classes { bytes.u8(classes.rawValue) }
         var fields = [("user", account), ("status", "\(status)")]
         switch key {
         case .exclusive(_, let name): fields.append(("consumer", String(decoding: name, as: UTF8.self)))
@@ -233,6 +249,7 @@ extension ConsumerRecord {
             var reader = ByteReader(bytes)
             try self.init(from: &reader, after: previous)
             if !reader.isAtEnd { rights = try reader.consumerRights() }
+            if !reader.isAtEnd { will?.classes = UserClasses(rawValue: try reader.u8()) }
         } catch {
             return nil
         }
