@@ -165,6 +165,17 @@ struct ConsumerRightsTests {
         #expect(bench.lines(owner).isEmpty)
     }
 
+    @Test("follows its holder's token if that gains some rights and loses others", arguments: ["a/1", "#"])
+    func exchanged(text: String) {
+        let (first, second) = (token(reading: "b/1", "old"), token(reading: "a/1", "b/1"))
+        let owner = holder(first, of: "b/1")
+        for principal in [second, first, second] { bench.send(.assume(principal), from: owner) }
+        #expect(bench.consume([text], from: owner))
+        #expect(bench.lines(bench.openConsumer(1, as: first)) == ["created"])
+        #expect(bench.lines(owner).isEmpty)
+        #expect(bench.lines(bench.openConsumer(2, as: second)) == ["resumed"])
+    }
+
     @Test("does not lock a client out of its separate consumer after a login with more rights")
     func renewedWhileSeparate() {
         bench.close(holder(full, of: "a/1"))

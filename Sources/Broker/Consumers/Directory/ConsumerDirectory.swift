@@ -177,12 +177,12 @@ package struct ConsumerDirectory {
     ///
     /// Does nothing in two cases:
     ///
-    /// - The connection has lost a right. The consumer's subscriptions may still need that right.
+    /// - The connection has gained no right. The consumer's subscriptions may still need the rights that it has lost.
     /// - The consumer was created for clients that lack the rights to open the original consumer (see
     ///   ``ConsumerRights/separateKey(for:)``). Storing more rights would lock them out of this consumer too.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
-            holder.record.rights.map(rights.includes) == true
+            holder.record.rights?.includes(rights) == false
         else { return }
         holders[key]?.record.rights = rights
     }

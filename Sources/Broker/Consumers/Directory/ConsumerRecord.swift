@@ -84,7 +84,7 @@ package struct ConsumerRecord: Sendable {
     var expiry: Duration
     @Indirect var will: StoredWill?
     var snapshot = ConsumerSnapshot()
-    /// The access rights of the last client that opened the consumer. Nil for a consumer group, and nil if an older
+    /// The access rights of the last client that held the consumer. Nil for a consumer group, and nil if an older
     /// version of Roost wrote the record.
     ///
     /// This field is encoded after the record, so that older versions can ignore it.
