@@ -4,7 +4,8 @@ import json
 import re
 import signal
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from urllib.parse import quote
 
 import pytest
@@ -542,6 +543,19 @@ def test_a_schedule_loses_the_rights_that_the_users_file_takes_away(tmp_path, re
         eventually("both fail", lambda: last_codes() == {"publish": "PERMISSION_DENIED", "query": "TABLE_NOT_FOUND"})
         if "user" not in remaining:  # The creation of a schedule checks roles, but not permission masks.
             assert [node.call("POST", "/api/v1/schedules", each, ann)[0] for each in schedules] == [403, 404]
+
+
+def test_a_token_that_expires_before_the_end_of_the_body_creates_no_schedule(tmp_path):
+    with Cluster(1, *auth_flags(tmp_path), token=token("root", ["admin"])) as (node,):
+        body = json.dumps({"name": "late", "interval": 1_000, "publish": {"topic": "beats", "message": 1}}).encode()
+        bob = token("bob", ["user"], lifetime=3)
+        with closing(HTTPConnection(node.front, timeout=LIMIT)) as client:
+            headers = {"Authorization": f"Bearer {bob}", "Content-Length": len(body)}
+            client.request("POST", "/api/v1/schedules", body[:-1], headers)
+            eventually("the token has expired", lambda: node.call("GET", "/api/v1/schedules", token=bob)[0] == 401)
+            client.send(body[-1:])
+            assert client.getresponse().status == 401
+        assert node.get("/api/v1/schedules")["data"]["schedules"] == []
 
 
 def next_run(node):

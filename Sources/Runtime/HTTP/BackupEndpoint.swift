@@ -13,9 +13,8 @@ struct BackupEndpoint: Sendable {
     func addRoutes(to router: Router<RoostContext>) {
         router.post("/api/v1/backups") { request, context in
             await answer(request) {
-                try await rest.recording(AuditedAction(.backUp, on: services.identity.name), request, context) {
-                    try await createSnapshot()
-                }
+                let (action, principal) = (AuditedAction(.backUp, on: services.identity.name), rest.principal(request))
+                return try await rest.recording(action, by: principal.get(), context) { try await createSnapshot() }
             }
         }
         router.get("/api/v1/backups/:id/:file") { request, context in

@@ -83,7 +83,7 @@ extension RESTEndpoint {
 
     func disconnect(_ request: Request, _ context: RoostContext) async throws -> Response {
         let text = context.parameters.get("id") ?? ""
-        try await authorizeDisconnecting(text.excerpt(), request, context)
+        let principal = try await authorizeDisconnecting(text.excerpt(), request, context)
         guard let number = ConnectionNumber(text),
             let port = fronts.values.first(where: { $0.index == number.loop }),
             let user = await port.disconnect(number.connection)
@@ -91,7 +91,7 @@ extension RESTEndpoint {
             let words = "this node has no connection \"\(text.excerpt())\": it may have ended"
             return .json(.notFound, errorEnvelope(code: "CONNECTION_NOT_FOUND", message: words))
         }
-        record(AuditedAction(.disconnect, on: text, user.isEmpty ? "" : "of \(user)"), request, context)
+        record(AuditedAction(.disconnect, on: text, user.isEmpty ? "" : "of \(user)"), by: principal, context)
         return .success { writer in
             writer.beginObject()
             writer.key("id")
@@ -104,11 +104,11 @@ extension RESTEndpoint {
 
     /// Disconnects all connections of one user from this node.
     func disconnectUser(_ request: Request, _ context: RoostContext) async throws -> Response {
-        _ = try principal(request).get()
+        _ = try self.principal(request).get()
         guard let user = request.query("user"), !user.isEmpty else {
             throw Refusal.invalidMessage("\"user\" is missing; it must be the name of the user to disconnect")
         }
-        try await authorizeDisconnecting(user, request, context)
+        let principal = try await authorizeDisconnecting(user, request, context)
         var count = 0
         for port in fronts.values {
             var position: UInt32? = 0
@@ -118,7 +118,8 @@ extension RESTEndpoint {
             }
         }
         if count > 0 {
-            record(AuditedAction(.disconnect, on: user, "all connections at this node: \(count)"), request, context)
+            record(
+                AuditedAction(.disconnect, on: user, "all connections at this node: \(count)"), by: principal, context)
         }
         return .success { [count] writer in
             writer.beginObject()
@@ -130,12 +131,16 @@ extension RESTEndpoint {
         }
     }
 
-    /// Checks that the user may disconnect clients. If not, records the attempt in the audit log and throws a refusal.
-    private func authorizeDisconnecting(_ object: String, _ request: Request, _ context: RoostContext) async throws {
+    /// Returns a user who may disconnect clients. Otherwise, records the attempt in the audit log and throws.
+    private func authorizeDisconnecting(
+        _ object: String, _ request: Request, _ context: RoostContext
+    ) async throws -> Principal {
+        let principal = try principal(request).get()
         do {
             _ = try await operatorName(request, context)
+            return principal
         } catch let refusal as Refusal {
-            record(AuditedAction(.disconnect, on: object, refusal: refusal), request, context)
+            record(AuditedAction(.disconnect, on: object, refusal: refusal), by: principal, context)
             throw refusal
         }
     }

@@ -33,7 +33,7 @@ extension RESTEndpoint {
         page.messages.removeAll { Self.content(of: $0)?["omitted"] != nil }
         let action = AuditedAction(
             .retryDeadLetters, on: name, id.map { "the message \($0)" } ?? "\(page.messages.count) messages")
-        try await recording(action, request, context) {
+        try await recording(action, by: principal, context) {
             var rest = try page.messages.map { try Self.publish($0, deduplicates: id == nil) }[...]
             // The page and all commands stay in memory until the last batch is stored.
             let heldBytes = rest.reduce(Reply.byteCount(of: page.messages)) { $0 + $1.publishedBytes }

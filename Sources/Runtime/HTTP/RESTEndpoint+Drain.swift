@@ -7,10 +7,10 @@ import Model
 /// `/api/v1/cluster/drain`: drains this node, or cancels the drain. Requires the right to manage the cluster.
 extension RESTEndpoint {
     func drainNode(_ request: Request, _ context: RoostContext) async throws -> Response {
-        _ = try principal(request).get()
+        let principal = try principal(request).get()
         let (window, isForced) = (try drainWindow(of: request), try request.flag("force"))
         let detail = "within \(window.components.seconds) s\(isForced ? ", forced" : "")"
-        try await recording(AuditedAction(.drainNode, on: services.identity.name, detail), request, context) {
+        try await recording(AuditedAction(.drainNode, on: services.identity.name, detail), by: principal, context) {
             _ = try await operatorName(request, context)
             let nodes = await services.clusterStatus().alternativeAddresses
             guard isForced || !nodes.isEmpty else {
@@ -22,7 +22,8 @@ extension RESTEndpoint {
     }
 
     func undrainNode(_ request: Request, _ context: RoostContext) async throws -> Response {
-        try await recording(AuditedAction(.undrainNode, on: services.identity.name), request, context) {
+        let principal = try principal(request).get()
+        try await recording(AuditedAction(.undrainNode, on: services.identity.name), by: principal, context) {
             _ = try await operatorName(request, context)
             drain.cancel()
         }

@@ -6,7 +6,8 @@ import JSON
 /// `POST /api/v1/cluster/purge`: frees memory on every node by replacing the names of deleted topics with short hashes.
 extension RESTEndpoint {
     func purge(_ request: Request, _ context: RoostContext) async throws -> Response {
-        let count = try await recording(AuditedAction(.purgeTopics, on: "$cluster"), request, context) {
+        let principal = try principal(request).get()
+        let count = try await recording(AuditedAction(.purgeTopics, on: "$cluster"), by: principal, context) {
             let operatorName = try await operatorName(request, context)
             return try await services.forgetDeletedNames(user: operatorName).get()
         }

@@ -27,12 +27,11 @@ extension RESTEndpoint {
     }
 
     func createSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
-        let principal = try principal(request).get()
-        let body = try RequestReading.object(try await read(request, of: principal))
+        let (body, principal) = try await readAndAuthenticate(request)
         let schedule = try ScheduleReading.schedule(
             body, id: Self.newScheduleID, creator: principal, at: settings.clock().wall)
         let created = try await recording(
-            AuditedAction(.createSchedule, on: schedule.id, schedule.name), request, context
+            AuditedAction(.createSchedule, on: schedule.id, schedule.name), by: principal, context
         ) {
             if let refusal = await refusalToRun(schedule, as: principal, context) { throw refusal }
             try await createTopicOnFirstUse(of: schedule, requestedBy: principal, context)
@@ -44,8 +43,7 @@ extension RESTEndpoint {
     /// Replaces a schedule. The old schedule is removed, and the replacement gets a new id, because ids are never
     /// reused. This way, a pending run of the old schedule cannot be mistaken for a run of the new one.
     func changeSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
-        let principal = try principal(request).get()
-        let body = try RequestReading.object(try await read(request, of: principal))
+        let (body, principal) = try await readAndAuthenticate(request)
         let found = try await visibleSchedule(request, context)
         // If an admin changes another user's schedule, the schedule keeps its owner and still runs with the owner's
         // rights.
@@ -53,7 +51,7 @@ extension RESTEndpoint {
         let schedule = try ScheduleReading.schedule(
             body, id: Self.newScheduleID, creator: creator, at: settings.clock().wall)
         let action = AuditedAction(.changeSchedule, on: found.id, "\(found.name), now \(schedule.id)")
-        let created = try await recording(action, request, context) {
+        let created = try await recording(action, by: principal, context) {
             // Check that the user who sent this request may also perform the scheduled action. Otherwise, an admin
             // whose token is limited to certain topics could reach other topics by editing someone else's schedule.
             if let refusal = await refusal(of: schedule, to: principal, context) { throw refusal }
@@ -62,6 +60,13 @@ extension RESTEndpoint {
             return try await services.replaceSchedule(found.id, by: schedule).get()
         }
         return .success { $0.schedule(created, showsContent: true, at: settings.clock().wall) }
+    }
+
+    /// Reads a request's body, and then authenticates the request again. A schedule keeps the principal's rights, and a
+    /// client can delay its body until its token has expired or the configuration has changed.
+    private func readAndAuthenticate(_ request: Request) async throws -> (body: JSONView, principal: Principal) {
+        let bytes: [UInt8] = try await read(request, of: try principal(request).get())
+        return (try RequestReading.object(bytes), try principal(request).get())
     }
 
     /// Creates the schedule's topic if a publish by its owner would. Call this before storing the schedule, because
@@ -90,8 +95,9 @@ extension RESTEndpoint {
     }
 
     func removeSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
+        let principal = try principal(request).get()
         let found = try await visibleSchedule(request, context)
-        try await recording(AuditedAction(.removeSchedule, on: found.id, found.name), request, context) {
+        try await recording(AuditedAction(.removeSchedule, on: found.id, found.name), by: principal, context) {
             try await services.removeSchedule(found.id).get()
         }
         return .success { writer in

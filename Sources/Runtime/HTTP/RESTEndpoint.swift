@@ -322,29 +322,29 @@ struct RESTEndpoint: Sendable {
 
     /// Makes this node hand over its data and leave the cluster permanently.
     private func leave(_ request: Request, _ context: RoostContext) async throws -> Response {
-        let name = services.identity.name
+        let (principal, name) = (try principal(request).get(), services.identity.name)
         do {
             let operatorName = try await operatorName(request, context)
             // Write the audit entry first, because this node cannot write to the log after it has left the cluster.
-            record(AuditedAction(.leaveCluster, on: name, "began to hand over"), request, context)
+            record(AuditedAction(.leaveCluster, on: name, "began to hand over"), by: principal, context)
             let left = try await services.leave(user: operatorName).get()
             return .success { $0.removal(left) }
         } catch let refusal as Refusal {
-            record(AuditedAction(.leaveCluster, on: name, refusal: refusal), request, context)
+            record(AuditedAction(.leaveCluster, on: name, refusal: refusal), by: principal, context)
             throw refusal
         }
     }
 
     /// Permanently removes a dead or unreachable node from the cluster.
     private func forget(_ request: Request, _ context: RoostContext) async throws -> Response {
-        _ = try principal(request).get()
+        let principal = try principal(request).get()
         let path = request.uri.path.dropFirst("/api/v1/cluster/members/".count)
         guard let member = percentDecoded(path.utf8), !member.isEmpty else {
             throw Refusal.invalidMessage("the member's name is not percent-encoded UTF-8")
         }
         let isForced = try request.flag("force")
         let action = AuditedAction(.forgetMember, on: member, isForced ? "forced" : "")
-        let removed = try await recording(action, request, context) {
+        let removed = try await recording(action, by: principal, context) {
             let operatorName = try await operatorName(request, context)
             return try await services.forget(member, isForced: isForced, user: operatorName).get()
         }
@@ -352,27 +352,27 @@ struct RESTEndpoint: Sendable {
     }
 
     /// Runs an operator's action and records it in the audit log with its outcome.
+    ///
+    /// - Parameter principal: the requesting user. Authenticate it first, because its token may expire during `body`.
     func recording<Outcome>(
-        _ action: AuditedAction, _ request: Request, _ context: RoostContext, _ body: () async throws -> Outcome
+        _ action: AuditedAction, by principal: Principal, _ context: RoostContext, _ body: () async throws -> Outcome
     ) async throws -> Outcome {
         do {
             let outcome = try await body()
-            record(action, request, context)
+            record(action, by: principal, context)
             return outcome
         } catch let refusal as Refusal {
             var action = action
             action.refusal = refusal
-            record(action, request, context)
+            record(action, by: principal, context)
             throw refusal
         }
     }
 
-    /// Records an action of a user in the audit log, whether it succeeded or not. Requests without valid credentials
-    /// are not recorded.
-    func record(_ action: AuditedAction, _ request: Request, _ context: RoostContext) {
-        guard case .success(let principal) = principal(request), action.refusal != .authenticationRequired else {
-            return
-        }
+    /// Records an action of a user in the audit log, whether it succeeded or not. Requests that are refused for lack of
+    /// credentials are not recorded.
+    func record(_ action: AuditedAction, by principal: Principal, _ context: RoostContext) {
+        guard action.refusal != .authenticationRequired else { return }
         services.record(AuditEntry(action, by: principal.user, from: context.address))
     }
 
