@@ -545,6 +545,19 @@ def test_a_schedule_loses_the_rights_that_the_users_file_takes_away(tmp_path, re
             assert [node.call("POST", "/api/v1/schedules", each, ann)[0] for each in schedules] == [403, 404]
 
 
+def test_an_anonymous_schedule_loses_its_role_when_tokens_become_required(tmp_path):
+    with Cluster(1, *auth_flags(tmp_path, "anonymous: user"), token=token("root", ["admin"])) as (node,):
+        assert node.call("POST", "/api/v1/topics", {"name": "beats"})[0] == 201
+        schedule = {"name": "beat", "interval": 1_000, "publish": {"topic": "beats", "message": 1}}
+        with closing(HTTPConnection(node.front, timeout=LIMIT)) as anonymous:
+            anonymous.request("POST", "/api/v1/schedules", json.dumps(schedule))
+            assert anonymous.getresponse().status == 201
+        assert next_run(node)["success"]
+        (tmp_path / "roost.yaml").write_text("{}")
+        node.process.send_signal(signal.SIGHUP)
+        eventually("the runs are refused", lambda: next_run(node).get("code") == "AUTH_REQUIRED")
+
+
 def test_a_token_that_expires_before_the_end_of_the_body_creates_no_schedule(tmp_path):
     with Cluster(1, *auth_flags(tmp_path), token=token("root", ["admin"])) as (node,):
         body = json.dumps({"name": "late", "interval": 1_000, "publish": {"topic": "beats", "message": 1}}).encode()

@@ -85,6 +85,15 @@ package final class Authentication: Sendable {
     /// Whether authentication is off: every client is an anonymous admin.
     var isOff: Bool { ignoresTokens && anonymousRole == AccessPolicy.admin }
 
+    /// Removes the roles and groups that a stored principal, such as the owner of a schedule, no longer has.
+    ///
+    /// An anonymous admin keeps its role, so that switching authentication on does not stop the existing schedules.
+    func restricting(_ principal: Principal) -> Principal {
+        guard principal.isAnonymous else { return users.restricting(principal) }
+        if anonymousRole == AccessPolicy.admin || principal.roles.contains(AccessPolicy.admin) { return principal }
+        return Principal(user: "", roles: principal.roles.filter { $0 == anonymousRole })
+    }
+
     /// Authenticates a token that a client sends after the connection was opened.
     package func principal(forLaterToken token: String, at wall: WallTime) -> Result<Principal, Refusal> {
         if ignoresTokens, let anonymous { return .success(anonymous) }

@@ -80,7 +80,7 @@ extension RESTEndpoint {
         guard await port.refusal(of: .create, on: topic, to: principal) == nil else { return }
         var create = Command.CreateTopic(name: topic)
         create.isFirstUse = true
-        let owner = authentication.value.users.restricting(schedule.creator)
+        let owner = authentication.value.restricting(schedule.creator)
         let reply = await port.perform(.createTopic(create), as: owner, from: context.address)
         switch reply {
         // A missing topic is no error: somebody may create it before the first run.
@@ -111,9 +111,9 @@ extension RESTEndpoint {
     }
 
     /// Returns a refusal if `creator` may not run the schedule. Like a real run of the schedule, the check ignores any
-    /// roles and groups that the creator no longer has in the users file.
+    /// roles and groups that the creator no longer has (``Authentication/restricting(_:)``).
     private func refusalToRun(_ schedule: Schedule, as creator: Principal, _ context: RoostContext) async -> Refusal? {
-        await refusal(of: schedule, to: authentication.value.users.restricting(creator), context)
+        await refusal(of: schedule, to: authentication.value.restricting(creator), context)
     }
 
     /// Returns a refusal if the principal may not perform the schedule's action now; otherwise nil.

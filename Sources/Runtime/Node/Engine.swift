@@ -33,11 +33,9 @@ package final class Engine: Sendable {
     let usage: ProcessUsage
     private let counting: Mutex<Task<Void, Never>?>
     let isStopping = Atomic<Bool>(false)
-    /// The current contents of the users file. Each schedule runs with the rights of the user who created it. If the
-    /// file takes a right away from that user, the schedule loses the right too.
-    let users = InUse(UserFile())
-    /// Whether authentication is currently off. If so, schedules have no private messages to protect.
-    let isAuthenticationOff = InUse(false)
+    /// How the node currently authenticates its clients; nil until it is known. Each schedule runs with the rights of
+    /// the user who created it, and loses those that this user loses.
+    let authentication = InUse<Authentication?>(nil)
     private let runner = Mutex<ScheduleRunner?>(nil)
 
     /// Opens the data directory and the log, and starts the log thread, the control plane and the links to peers.

@@ -111,8 +111,7 @@ package enum Node {
         // From here on, a signal stops the node cleanly instead of ending the process at once. A clean stop makes the
         // next start faster.
         start.end()
-        engine.users.replace(authentication.users)
-        engine.isAuthenticationOff.replace(authentication.isOff)
+        engine.authentication.replace(authentication)
         let group = MultiThreadedEventLoopGroup(numberOfThreads: configuration.loops)
         let settings = frontSettings(configuration, logger)
         reserveDescriptors(settings.admission.connectionLimit)
@@ -168,8 +167,7 @@ package enum Node {
 
         let reload = Reload(
             started: configuration, reread: reread, front: front, services: engine,
-            access: InUse(configuration.access), users: engine.users, isAuthenticationOff: engine.isAuthenticationOff,
-            logger: logger)
+            access: InUse(configuration.access), authenticationOfSchedules: engine.authentication, logger: logger)
         var outcome: Outcome?
         while outcome == nil {
             switch await events.next() {

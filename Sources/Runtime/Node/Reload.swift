@@ -14,11 +14,8 @@ struct Reload: Sendable {
     let services: any NodeServices
     /// The roles that are currently in effect.
     let access: InUse<AccessPolicy>
-    /// The current contents of the users file. Schedules need this file, because each schedule runs with the rights of
-    /// the user who created it.
-    let users: InUse<UserFile>
-    /// Tells schedules whether authentication is currently off.
-    let isAuthenticationOff: InUse<Bool>
+    /// See ``Engine/authentication``.
+    let authenticationOfSchedules: InUse<Authentication?>
     let logger: Logger
 
     /// The settings that can change without a restart. Roles can also change, but are not listed here.
@@ -44,8 +41,7 @@ struct Reload: Sendable {
                 "the configuration was not reloaded; the previous one remains in use", metadata: ["reason": "\(error)"])
         }
         let before = front.setAuthentication(authentication)
-        users.replace(authentication.users)
-        isAuthenticationOff.replace(authentication.isOff)
+        authenticationOfSchedules.replace(authentication)
         record(from: before.users, to: authentication.users)
         // Pusher apps and Centrifugo namespaces change only at a restart, so their channels must stay protected.
         var policy = configuration.access

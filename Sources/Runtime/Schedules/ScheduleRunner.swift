@@ -75,13 +75,13 @@ final class ScheduleRunner: Sendable {
     }
 
     /// Returns a copy of `firing` with the creator's rights brought up to date. A schedule stores its creator's roles
-    /// and groups, and this method removes any that the users file no longer grants. Admins, and users who are not in
-    /// the file, keep all their rights.
+    /// and groups, and this method removes any that the creator has lost (``Authentication/restricting(_:)``).
     private func withCurrentRights(_ firing: Scheduler.Firing) -> Scheduler.Firing {
         let stored = firing.schedule
         let schedule = Schedule(
             id: stored.id, name: stored.name, timing: stored.timing, action: stored.action, readers: stored.readers,
-            creator: engine.users.value.restricting(stored.creator), created: stored.created)
+            creator: engine.authentication.value?.restricting(stored.creator) ?? stored.creator, created: stored.created
+        )
         return Scheduler.Firing(schedule: schedule, due: firing.due)
     }
 
@@ -203,7 +203,7 @@ final class ScheduleRunner: Sendable {
         if let readers = firing.schedule.readers { publish.readers = .changed(readers) }
         publish.scheduledAt = engine.ledger.read { $0.registry.creationTime(of: firing.schedule) }
         // A named user's schedule stays protected, because other nodes may have authentication on.
-        publish.trustsAnyTopic = engine.isAuthenticationOff.value && firing.schedule.creator.isAnonymous
+        publish.trustsAnyTopic = engine.authentication.value?.isOff == true && firing.schedule.creator.isAnonymous
         let durability = engine.ledger.read { $0.registry.topic(publish.topic)?.durability }
         publish.acknowledgement = durability == .memory ? .accepted : .stored
         let reply = await port.perform(.publish(publish), as: firing.schedule.creator)
