@@ -81,6 +81,17 @@ def test_a_dead_letter_with_deeply_nested_json_can_be_retried(node, connect_clie
     assert [each["data"] for each in worker.history("deep")] == [json.loads(deep)] * 2
 
 
+def test_a_dead_letter_can_be_retried_if_escaping_has_made_its_headers_longer(node, connect_client):
+    worker, name, headers = connect_client(node), "escapes", {"h": "\b" * 12_000}
+    worker.create(name)
+    worker.subscribe(name, group="workers", ack=True, ackTimeout=100)
+    worker.publish(name, 1, headers=headers)
+    path = f"/api/v1/topics/%24dead%2F{name}"
+    eventually("the job has failed", lambda: node.call("GET", path)[1].get("data", {}).get("messages") == 1)
+    assert node.call("POST", f"/api/v1/dead-letters/{name}")[0] == 200
+    assert [each["headers"] for each in worker.history(name)] == [headers] * 2
+
+
 def test_an_excluded_connection_misses_only_that_message(three, topic, connect_client):
     writer, excluded, other = connect_client(three[0]), connect_client(three[1]), connect_client(three[1])
     writer.create(topic)

@@ -89,8 +89,14 @@ extension JSONWriter {
 extension Command.Publish {
     /// Applies the fields `encoding` and `headers` of a JSON publish request. If `encoding` is given, `message` must be
     /// a JSON string, which is decoded to get the payload. Otherwise, the payload stays as it is.
-    package mutating func setContent(_ message: JSONView, encoding: JSONView?, headers: JSONView?) throws(Refusal) {
-        if let headers, !headers.isNull { self.headers = try Self.headers(in: headers) }
+    ///
+    /// - Parameter isFromClient: false if the node has written the JSON. Its escapes can be longer than the client's.
+    package mutating func setContent(
+        _ message: JSONView, encoding: JSONView?, headers: JSONView?, isFromClient: Bool = true
+    ) throws(Refusal) {
+        if let headers, !headers.isNull {
+            self.headers = try Self.headers(in: headers, byteLimit: isFromClient ? Self.headersJSONLimit : .max)
+        }
         guard let encoding, !encoding.isNull else { return }
         guard encoding.isString("text") || encoding.isString("base64") else {
             throw .invalidMessage("\"encoding\" must be \"text\" or \"base64\"; leave it out for a JSON message")
@@ -107,13 +113,13 @@ extension Command.Publish {
         }
     }
 
-    private static func headers(in object: JSONView) throws(Refusal) -> [MessageHeader] {
+    private static func headers(in object: JSONView, byteLimit: Int) throws(Refusal) -> [MessageHeader] {
         let wrong = Refusal.invalidMessage(
             "\"headers\" must be an object with string values, and with names that do not start with a colon")
         guard object.kind == .object else { throw wrong }
-        guard object.bytes.count <= headersJSONLimit else {
+        guard object.bytes.count <= byteLimit else {
             throw .invalidMessage(
-                "\"headers\" has \(object.bytes.count) bytes; it may have at most \(headersJSONLimit)")
+                "\"headers\" has \(object.bytes.count) bytes; it may have at most \(byteLimit)")
         }
         return try object.members().map { member throws(Refusal) in
             guard let value = member.value.stringBytes else { throw wrong }

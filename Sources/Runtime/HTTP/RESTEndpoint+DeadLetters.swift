@@ -111,7 +111,7 @@ extension RESTEndpoint {
         else { throw Refusal.invalidMessage("a record in the dead-letter topic is not a dead letter") }
         var publish = Command.Publish(topic: try RequestReading.topicName(topic), payload: Array(data.bytes))
         publish.event = view["event"]?.string ?? publish.event
-        try publish.setContent(data, encoding: view["encoding"], headers: view["headers"])
+        try publish.setContent(data, encoding: view["encoding"], headers: view["headers"], isFromClient: false)
         publish.key = message.key
         publish.publisher = retryPublisher
         publish.deadLetterGeneration = message.generation
