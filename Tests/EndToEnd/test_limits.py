@@ -240,7 +240,8 @@ def test_clients_behind_a_trusted_proxy_are_counted_separately():
         for line in [
             "X-Forwarded-For: 203.0.113.5", "X-Forwarded-For: 198.51.100.1, 203.0.113.5",
             "X-Forwarded-For: 203.0.113.5, 10.1.2.3", "X-Forwarded-For: ::ffff:203.0.113.5",
-            "X-Forwarded-For: 203.0.113.5:4711",
+            "X-Forwarded-For: 203.0.113.5:4711", "X-Forwarded-For: 198.51.100.1:\u0600, 203.0.113.5",
+            "X-Forwarded-For: \u0600, 203.0.113.5",
         ]:  # fmt: skip
             assert status(node, line)[0] == 503, line
         for line in ["X-Forwarded-For: 203.0.113.6", "X-Forwarded-For: 203.0.113.5, 203.0.113.7", "X-Nothing: x"]:

@@ -121,8 +121,9 @@ package struct AddressBlock: Hashable, Sendable {
 /// only if a trusted proxy appended it. This function therefore reads the list from its end, and returns the first
 /// address that is not a trusted proxy.
 func forwardedAddress(_ lines: [String], through proxies: [AddressBlock]) -> NetworkAddress? {
-    for item in lines.flatMap({ $0.split(separator: ",") }).reversed() {
-        guard let address = forwardedItem(item.drop { $0 == " " }) else { return nil }
+    // Split bytes, not characters. Some characters, such as U+0600, absorb the comma that the proxy appends to them.
+    for item in lines.flatMap({ $0.utf8.split(separator: UInt8(ascii: ",")) }).reversed() {
+        guard let address = forwardedItem(String(decoding: item, as: UTF8.self).drop { $0 == " " }) else { return nil }
         if !proxies.contains(where: { $0.contains(address) }) { return address }
     }
     return nil
