@@ -454,3 +454,19 @@ def test_a_consumer_of_many_topics_keeps_its_last_acknowledgement(connect_client
             assert cluster[0].stop() == 0
             cluster[0].start()
         assert consumer(cluster.nodes[-1]).process(1) == ["pending"]
+
+
+def test_a_member_that_has_left_its_group_gets_no_redelivery_that_was_queued_for_it(node, topic, consumer):
+    busy, other, own = consumer(node, window=1), consumer(node, str(uuid.uuid4())), f"{topic}-own"
+    for name in (topic, own):
+        busy.create(name)
+    busy.consume(own)
+    busy.publish(own, "fills the window")
+    other.consume(topic, group="g")
+    other.publish(topic, "job")
+    assert other.event()["data"] == "job"
+    busy.consume(topic, group="g")
+    for member in (other, busy):
+        member.ask("stop-consuming", topicName=topic, group="g")
+    busy.publish(own, "end")
+    assert busy.process(2) == ["fills the window", "end"]

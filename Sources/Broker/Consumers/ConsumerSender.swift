@@ -118,8 +118,10 @@ final class ConsumerSender {
             context.topics[topic].definition.generation == delivery.partition.generation
         else { return false }
         if consumer.key.isGroup { return true }
+        // A group's redelivery was sent to another member, so this client is not waiting to complete it.
+        let isUnfinished: Bool = delivery.wasSent && delivery.assignment == nil
         return loader.mayRead(topic, consumer)
-            && (delivery.wasSent || delivery.subscriptions.contains { consumer.subscriptions[$0.id] != nil })
+            && (isUnfinished || delivery.subscriptions.contains { consumer.subscriptions[$0.id] != nil })
     }
 
     func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
