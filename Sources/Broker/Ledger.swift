@@ -25,6 +25,9 @@ package protocol Ledger: AnyObject {
     /// gets a new generation number each time it is created.
     func deletedGeneration(of name: TopicName) -> UInt32
 
+    /// Returns the registry's entry for a topic; nil if the name is unknown.
+    func topicEntry(_ name: TopicName) -> TopicEntry?
+
     /// Publishes messages: puts them in order and assigns their offsets. Returns one result for each message, in the
     /// same order.
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>]

@@ -119,6 +119,34 @@ struct ConsumerRightsTests {
         #expect(node.ledger.head(topic("b/1")).isEmpty == (user == "guest"))
     }
 
+    /// Why a node's mask forbids a will that another node has allowed.
+    enum Mask: CaseIterable { case outdated, newer, ofAnotherTopic }
+
+    @Test(
+        "ignores a mask that is older than the one that has allowed its will", arguments: Mask.allCases,
+        [UInt8(21), 22])
+    func willAfterOldMask(mask: Mask, wireVersion: UInt8) throws {
+        func change(_ ledger: TestLedger, to masks: [PermissionMask]) throws {
+            for mask in masks { _ = try ledger.changeTopic(topic("b/1"), retention: nil, permission: mask).get() }
+        }
+        try change(bench.ledger, to: [.ownerOnly, .standard])
+        bench.deliver()
+        closeWithPendingWill(as: full)
+        // Test ledgers with the same origin give their records the same stamps.
+        let ledger = TestLedger(home: TestLedger.origin(mask == .ofAnotherTopic ? 3 : 1))
+        let twin = Bench(ledger: ledger)
+        for name in ["a/1", "b/1"] { twin.create(name) }
+        try change(ledger, to: mask == .newer ? [.ownerOnly, .standard, .ownerOnly] : [.ownerOnly])
+        // Version 21 cannot carry the will's version of the topic, so the node needs the stored record.
+        if wireVersion == 22 { ledger.home = TestLedger.origin(2) }
+        let peer = try wireVersion == 22 ? peer(ledger) : peerWithRecord(ledger)
+        for node in [bench, peer] { node.ledger.lowestWireVersion = wireVersion }
+        let successor = peer.openConsumer(0, as: full, resumes: false)
+        #expect(try exchange(with: peer) == wireVersion)
+        #expect(peer.lines(successor) == ["created"])
+        #expect(ledger.head(topic("b/1")).isEmpty == (mask != .outdated))
+    }
+
     @Test(
         "does not retain its will on a node that cannot check it, because it lacks the topic", arguments: [false, true])
     func retainedWill(hasTopic: Bool) throws {
@@ -198,12 +226,21 @@ struct ConsumerRightsTests {
         #expect(restarted.lines(restarted.openConsumer(1, as: full)) == ["resumed"])
     }
 
-    /// A second node, which receives none of the first node's records.
-    private func peer() -> Bench {
-        let peer = Bench(ledger: TestLedger(home: TestLedger.origin(2)))
+    /// A second node, which receives no further records from the first node.
+    private func peer(_ ledger: TestLedger = TestLedger(home: TestLedger.origin(2))) -> Bench {
+        let peer = Bench(ledger: ledger)
         peer.run { $0.startQueueGroups(at: peer.now, into: &$1) }
         peer.peersAre([bench.ledger.home])
         bench.peersAre([peer.ledger.home])
+        return peer
+    }
+
+    /// A second node that has received the consumer's record, in addition to what `ledger` holds.
+    private func peerWithRecord(_ ledger: TestLedger) throws -> Bench {
+        try ledger.copyLastRow(of: bench.ledger)
+        ledger.home = TestLedger.origin(2)
+        let peer = peer(ledger)
+        peer.runUntilIdle()
         return peer
     }
 
@@ -263,5 +300,16 @@ struct ConsumerRightsTests {
         _ = peer.openConsumer(0, as: full, resumes: false)
         #expect(try exchange(with: peer) == WireVersions.consumerRights)
         #expect(!peer.ledger.head(topic("b/1")).isEmpty)
+    }
+
+    @Test("checks its will against the mask on any node with its record, even while a node runs an earlier build")
+    func storedWillInEarlierBuild() throws {
+        closeWithPendingWill(as: full)
+        let peer = try peerWithRecord(TestLedger())
+        for node in [bench, peer] { node.ledger.lowestWireVersion = WireVersions.checkedWills - 1 }
+        peer.create("b/1", mask: .ownerOnly)
+        let successor = peer.openConsumer(0, as: full, resumes: false)
+        try exchange(with: peer)
+        #expect(peer.lines(successor) == ["created"] && peer.ledger.head(topic("b/1")).isEmpty)
     }
 }

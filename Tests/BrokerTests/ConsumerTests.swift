@@ -334,15 +334,9 @@ struct ConsumerTests {
         options.will = LastWill(Command.Publish(topic: topic("a"), payload: [48]), delay: .zero)
         bench.send(.consumer(.open(options)), from: bench.open(0))
         replicate()
-        let row = try #require(bench.ledger.records.last?.record.message)
         // The surviving node has received only the consumer's record.
         let ledger = TestLedger()
-        ledger.createEarlier(row.topic, durability: .disk, kind: .table)
-        let draft = Draft(
-            topic: row.topic, event: "", key: row.key, publisher: "", source: "", messageID: nil, timeToLive: nil,
-            payload: row.payload, isAwaited: false,
-            row: RowDraft(readers: .kept, rights: [.create, .update], writer: nil))
-        _ = ledger.publish([draft])
+        try ledger.copyLastRow(of: bench.ledger)
         ledger.home = TestLedger.origin(3)
         let survivor = Bench(ledger: ledger)
         survivor.run { $0.startQueueGroups(at: survivor.now, into: &$1) }

@@ -1,5 +1,6 @@
 import Broker
 import Model
+import Testing
 
 /// A small sequencer with a log. It does what a node does for its shards, but without threads, disks or peers.
 ///
@@ -188,6 +189,8 @@ final class TestLedger: Ledger {
 
     func deletedGeneration(of name: TopicName) -> UInt32 { registry.ended(name) }
 
+    func topicEntry(_ name: TopicName) -> TopicEntry? { registry.entry(name) }
+
     func registryPosition(of origin: Origin) -> UInt64 { registryPositions[origin] ?? 0 }
 
     func topicWriters(since oldest: WallTime) -> [Origin: UInt64] { registryPositions.filter { $0.key != home } }
@@ -337,5 +340,18 @@ final class TestLedger: Ledger {
             return .failure(.topicUnknown(change.name))
         }
         return .success(TopicWrite(definition: definition, sequence: item.sequence))
+    }
+}
+
+extension TestLedger {
+    /// Creates a table, and stores the last record of another ledger in it. That record must be a row.
+    func copyLastRow(of other: TestLedger) throws {
+        let row = try #require(other.records.last?.record.message)
+        createEarlier(row.topic, durability: .disk, kind: .table)
+        let draft = Draft(
+            topic: row.topic, event: "", key: row.key, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: row.payload, isAwaited: false,
+            row: RowDraft(readers: .kept, rights: [.create, .update], writer: nil))
+        _ = publish([draft])
     }
 }

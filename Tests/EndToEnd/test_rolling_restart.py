@@ -16,7 +16,7 @@ from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 
 OLD = {"ROOST_TEST_WIRE_VERSION": "2"}
 # The newest wire version of this build.
-NEWEST = 21
+NEWEST = 22
 # The pause between a publisher's messages, in seconds. Without it, the load takes all CPU time while the test waits.
 PAUSE = 0.03
 

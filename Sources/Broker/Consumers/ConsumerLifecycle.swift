@@ -107,9 +107,16 @@ final class ConsumerLifecycle {
             draft.memorySize * (draft.isRetained ? 2 : 1), context.sessions[sessionIndex].principal
         )
         if let refusal = context.ledger.admitWrite(ofBytes: bytes, for: .wills, by: principal) { throw refusal }
+        // The ledger can be ahead of this loop. Its version counts only if it has the permissions that were checked.
+        var version: TopicVersion?
+        if let entry = context.ledger.topicEntry(message.topic), entry.revision > 0,
+            entry.live?.hasSamePermissions(as: topic) == true
+        {
+            version = TopicVersion(of: entry)
+        }
         return StoredWill(
             draft: draft, delay: will.delay, generation: topic.generation,
-            classes: context.access.classes(of: principal, in: topic))
+            classes: context.access.classes(of: principal, in: topic), topicVersion: version)
     }
 
     func restore(_ consumer: Consumer, generation: UInt64, from snapshot: ConsumerSnapshot?, _ turn: inout Turn) {

@@ -93,6 +93,7 @@ package enum ConsumerMessage: Sendable {
     var needs: UInt8 {
         switch self {
         case .inquiry(_, let inquiry, _) where inquiry.rights != nil: WireVersions.consumerRights
+        case .answer(_, _, _, let record?, _) where record.will?.topicVersion != nil: WireVersions.versionedWills
         case .answer(_, _, _, let record?, _) where record.will?.classes != nil: WireVersions.checkedWills
         case .answer(_, _, _, let record?, _) where record.rights != nil: WireVersions.consumerRights
         case .denied: WireVersions.consumerRights
@@ -140,15 +141,20 @@ extension ConsumerMessage {
             writer.origin(peer)
             if let rights = inquiry.rights { writer.consumerRights(rights) }
         case .answer(let key, let number, let origin, let record, let isTaken):
-            let classes: UserClasses? = record?.will?.classes
-            writer.u8(classes != nil ? 13 : record?.rights != nil ? 11 : 1)
+            let kind: UInt8 =
+                if record?.will?.classes != nil {
+                    record?.will?.topicVersion != nil ? 14 : 13
+                } else {
+                    record?.rights != nil ? 11 : 1
+                }
+            writer.u8(kind)
             writer.consumerKey(key)
             writer.varint(number)
             writer.origin(origin)
             writer.optional(record) { $1.encode(into: &$0) }
             writer.flag(isTaken)
-            if classes != nil || record?.rights != nil { writer.consumerRights(record?.rights) }
-            if let classes { writer.u8(classes.rawValue) }
+            if kind != 1 { writer.consumerRights(record?.rights) }
+            record?.will?.encodeCheck(into: &writer)
         case .denied(let key, let number):
             writer.u8(12)
             writer.consumerKey(key)
@@ -180,12 +186,13 @@ extension ConsumerMessage {
             let peer = try reader.origin()
             let rights = kind == 10 ? try reader.consumerRights() : nil
             self = .inquiry(key, Inquiry(origin: origin, number: number, opensAt: time, rights: rights), to: peer)
-        case 1, 11, 13:
+        case 1, 11, 13, 14:
             let (key, number, origin) = try (reader.consumerKey(), reader.varint(), reader.origin())
             var record = try reader.flag() ? ConsumerRecord(from: &reader) : nil
             let isTaken = try reader.flag()
             if kind != 1 { record?.rights = try reader.consumerRights() }
-            if kind == 13 { record?.will?.classes = UserClasses(rawValue: try reader.u8()) }
+            if kind >= 13 { record?.will?.classes = UserClasses(rawValue: try reader.u8()) }
+            if kind == 14 { record?.will?.topicVersion = try TopicVersion.decode(from: &reader) }
             self = .answer(key, number: number, from: origin, record, isTaken: isTaken)
         case 12: self = try .denied(reader.consumerKey(), number: reader.varint())
         case 2: self = try .admitted(reader.varint(), group: reader.consumerKey())

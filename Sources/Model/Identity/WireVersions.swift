@@ -25,6 +25,7 @@
 /// - Version 19: nodes report their positions on request, and tell each other which tables get private rows.
 /// - Version 20: a node asks its peer whether frames were lost before it resends many bytes.
 /// - Version 21: a consumer's will says how its user relates to the will's topic.
+/// - Version 22: a will says which version of the topic allowed it.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -32,7 +33,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...21)
+    package static let spoken = WireVersions(2...22)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -94,6 +95,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let lossProbes: UInt8 = 20
     /// The first version in which a will includes what is needed to check its permission again when it is due.
     package static let checkedWills: UInt8 = 21
+    /// The first version in which a will includes the version of the topic that allowed it.
+    package static let versionedWills: UInt8 = 22
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -55,6 +55,14 @@ package final class TopicVersion: Equatable, Sendable {
         return known.map { Change(revision: $0.revision, stamp: $0.stamp) >= change } ?? false
     }
 
+    /// Whether `entry` is the same topic as in this version, but has older settings. False for another topic of the
+    /// same name, even if the two are merged.
+    package func hasNewerSettings(than entry: TopicEntry) -> Bool {
+        let other = TopicVersion(of: entry)
+        guard generation == other.generation, creation == other.creation, let change else { return false }
+        return other.change.map { $0 < change } ?? true
+    }
+
     package static func == (left: TopicVersion, right: TopicVersion) -> Bool {
         left.generation == right.generation && left.creation == right.creation && left.change == right.change
     }

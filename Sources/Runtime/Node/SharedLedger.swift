@@ -423,6 +423,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
 
+    package func topicEntry(_ name: TopicName) -> TopicEntry? { shared.read { $0.registry.entry(name) } }
+
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
 
     package func positions(of origins: [Origin]) -> VersionVector { shared.read { $0.vector.restricted(to: origins) } }

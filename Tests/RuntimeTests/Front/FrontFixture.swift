@@ -338,6 +338,8 @@ private final class LoneLedger: Ledger {
         return record
     }
 
+    func topicEntry(_ name: TopicName) -> TopicEntry? { registry.entry(name) }
+
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         drafts.map { draft in
             let offset = offsets[draft.topic, default: 0] + 1

@@ -67,6 +67,8 @@ final class LoopLedger: Ledger {
 
     func deletedGeneration(of name: TopicName) -> UInt32 { ledger.sequencer.registry.ended(name) }
 
+    func topicEntry(_ name: TopicName) -> TopicEntry? { ledger.sequencer.registry.entry(name) }
+
     var lastSequence: UInt64 { ledger.sequencer.sequence }
 
     var lastTopicChange: UInt64 { ledger.lastTopicChange }

@@ -71,7 +71,13 @@ struct ConsumerClaim {
     mutating func add(_ record: ConsumerRecord?, from origin: Origin) {
         awaited.remove(origin)
         answered.insert(origin.node)
-        if let record, newest.map({ $0.version < record.version }) ?? true { newest = record }
+        guard let record else { return }
+        if newest.map({ $0.version < record.version }) ?? true { newest = record }
+        // In a mixed cluster, answers lack the fields for checking the will. Take them from a copy that has them, such
+        // as this node's own.
+        guard newest?.version == record.version else { return }
+        if let classes = record.will?.classes { newest?.will?.classes = classes }
+        if let version = record.will?.topicVersion { newest?.will?.topicVersion = version }
     }
 
     mutating func inquiryLost(to peer: Origin) {

@@ -429,6 +429,7 @@ package struct ConsumerDirectory {
         // the field out of the answer too.
         if inquiry.rights == nil { record?.rights = nil }
         if ledger.lowestWireVersion < WireVersions.checkedWills { record?.will?.classes = nil }
+        if ledger.lowestWireVersion < WireVersions.versionedWills { record?.will?.topicVersion = nil }
         turn.send(
             .answer(key, number: inquiry.number, from: ledger.origin, record, isTaken: isTaken),
             toDirectoryOf: inquiry.origin)

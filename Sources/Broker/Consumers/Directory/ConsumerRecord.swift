@@ -164,6 +164,9 @@ package struct StoredWill: Sendable {
     /// How the will's user relates to the topic; nil if an older version of Roost wrote the record. Like
     /// ``ConsumerRecord/rights``, this is encoded after the record, so that older versions can ignore it.
     var classes: UserClasses?
+    /// The version of the topic when the node checked the client's permission. It is nil if the topic's settings had
+    /// never changed, or if an older version of Roost wrote the record. It is encoded after ``classes``.
+    var topicVersion: TopicVersion?
 
     /// A fixed estimate of the memory for the will's session id and message id, in bytes. The real lengths are ignored,
     /// so that the same will always has the same size when a client reconnects.
@@ -185,10 +188,11 @@ package struct StoredWill: Sendable {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
         // A fenced node may have outdated permissions, but its ledger would accept the will as an internal record.
         if let reason = ledger.fenceReason { throw .unavailable(reason) }
-        guard let topic = ledger.definition(of: draft.topic), topic.generation == generation, isAllowed(in: topic)
-        else {
+        guard let entry = ledger.topicEntry(draft.topic), let topic = entry.live, topic.generation == generation else {
             return
         }
+        // This node's mask does not count if it is older than the one that has allowed the will.
+        guard isAllowed(in: topic) || topicVersion?.hasNewerSettings(than: entry) == true else { return }
         if draft.isRetained {
             if let refusal = ledger.reserveMemory(for: draft) { throw refusal }
             // Publish the will message even if there is no room to store it as the retained message.
@@ -220,7 +224,7 @@ extension ConsumerRecord {
         var bytes = ByteWriter(reservingCapacity: size + 128)
         encode(into: &bytes)
         bytes.consumerRights(rights)
-        if let classes = will?.classes { bytes.u8(classes.rawValue) }
+        will?.encodeCheck(into: &bytes)
         var fields = [("user", account), ("status", "\(status)")]
         switch key {
         case .exclusive(_, let name): fields.append(("consumer", String(decoding: name, as: UTF8.self)))
@@ -250,6 +254,7 @@ extension ConsumerRecord {
             try self.init(from: &reader, after: previous)
             if !reader.isAtEnd { rights = try reader.consumerRights() }
             if !reader.isAtEnd { will?.classes = UserClasses(rawValue: try reader.u8()) }
+            if !reader.isAtEnd { will?.topicVersion = try TopicVersion.decode(from: &reader) }
         } catch {
             return nil
         }
@@ -291,6 +296,13 @@ extension ConsumerRecord {
 }
 
 extension StoredWill {
+    /// Writes the fields that follow the record, if the will has them: ``classes``, and then ``topicVersion``.
+    func encodeCheck(into writer: inout ByteWriter) {
+        guard let classes else { return }
+        writer.u8(classes.rawValue)
+        topicVersion?.encode(into: &writer)
+    }
+
     fileprivate func encode(into writer: inout ByteWriter) {
         writer.string(draft.topic.composedIfValid.text)
         writer.string(draft.event)
