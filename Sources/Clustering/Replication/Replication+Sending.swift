@@ -135,9 +135,12 @@ extension Replication {
     }
 
     /// Sends items and the current acknowledgements in an unnumbered frame, which is not resent if it is lost.
+    ///
+    /// The receiver may need the items together. So if they exceed the size limit of a frame, none of them is sent.
     mutating func sendUnsequenced(_ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn) {
-        var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
-        for item in items { body.append(item) }
+        var body = ByteWriter(reservingCapacity: items.isEmpty ? 0 : 512)
+        for item in items { item.encode(into: &body, version: lanes[index].version) }
+        guard body.bytes.count <= settings.frameLimit - LaneFrame.maximumHeaderBytes else { return }
         send(0, body.bytes, on: index, in: &turn)
     }
 

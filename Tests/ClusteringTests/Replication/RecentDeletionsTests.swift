@@ -25,12 +25,12 @@ struct RecentDeletionsTests {
         exchangeHeartbeats()
     }
 
-    private mutating func create(_ names: [TopicName]) {
+    private mutating func create(_ names: [TopicName], groups: [String] = []) {
         bench.left.write { sequencer, wall, batch in
             for name in names {
                 _ = sequencer.create(
-                    name, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
-                    into: &batch)
+                    name, kind: .stream, durability: .disk, owner: "", groups: groups, settings: TopicSettings(),
+                    at: wall, into: &batch)
             }
         }
     }
@@ -84,6 +84,20 @@ struct RecentDeletionsTests {
         exchangeHeartbeats()
         let names: [TopicName] = peerRegistry.liveTopics.map { $0.name }
         #expect(names == [name])
+    }
+
+    @Test("gets the deletion of a topic whose description exceeds the usual size of a frame")
+    mutating func largeTopic() throws {
+        let large = try TopicName("large")
+        bench.right.replication.isAccepting = true
+        create([large], groups: (0..<TopicDefinition.maximumGroups).map { "\($0)" + String(repeating: "x", count: 64) })
+        exchangeHeartbeats()
+        bench.right.replication.isAccepting = false
+        exchangeHeartbeats()
+        #expect(peerRegistry.topic(large) != nil)
+        delete([large])
+        exchangeHeartbeats()
+        #expect(peerRegistry.topic(large) == nil)
     }
 
     @Test("waits for the original deletions if it runs a version that cannot check the copies")
