@@ -61,13 +61,15 @@ package struct GroupRecords {
     }
 
     /// Checks whether a user may create a group. Returns nil if the user may, or if the group already exists.
-    func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String])
-        -> Refusal?
-    {
-        guard known[key] == nil, pending[key] == nil else { return nil }
-        return known.refusal(
-            of: key.topic, to: user, isManager: isManager, isAdmin: isAdmin, pending: pending, within: settings)
+    func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
+        known.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin, within: settings)
     }
+
+    mutating func addPending(_ key: GroupKey, of user: String, sequence: UInt64) {
+        known.addPending(key, of: user, sequence: sequence)
+    }
+
+    mutating func removePending(through sequence: UInt64) { known.removePending(through: sequence) }
 
     // MARK: Merging
 

@@ -5,8 +5,9 @@ import Model
 struct KnownGroups {
     private var groups: [GroupKey: KnownGroup] = [:]
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
-    private var countsOfUsers: [String: Int] = [:]
-    private var countsOfUsersInTopics: [TopicName: [String: Int]] = [:]
+    private var creators = CreatorCounts()
+    /// A group leaves this collection when it becomes known, so it never counts twice.
+    private var pending = PendingGroups()
     /// How many records from `$groups` have been merged so far.
     var recordCount: UInt64 = 0
 
@@ -20,10 +21,13 @@ struct KnownGroups {
             let before = groups[key]
             groups[key] = newValue
             if before?.record.user != newValue?.record.user {
-                if let user = before?.record.user { count(-1, of: user, in: key.topic) }
-                if let user = newValue?.record.user { count(1, of: user, in: key.topic) }
+                if let user = before?.record.user { creators.add(-1, of: user, in: key.topic) }
+                if let user = newValue?.record.user { creators.add(1, of: user, in: key.topic) }
             }
-            if before == nil, newValue != nil { keysOfTopics[key.topic, default: []].insert(key) }
+            if before == nil, newValue != nil {
+                keysOfTopics[key.topic, default: []].insert(key)
+                pending.remove(key)
+            }
             if before != nil, newValue == nil {
                 keysOfTopics[key.topic]?.remove(key)
                 keysOfTopics[key.topic]?.shrinkIfSparse()
@@ -34,32 +38,31 @@ struct KnownGroups {
 
     func keys(of topic: TopicName) -> Set<GroupKey> { keysOfTopics[topic] ?? [] }
 
-    /// The number of groups that a user has created, in all topics.
-    func count(of user: String) -> Int { countsOfUsers[user] ?? 0 }
+    /// Counts a new group towards the limits until the loop receives its record. See ``PendingGroups``.
+    mutating func addPending(_ key: GroupKey, of user: String, sequence: UInt64) {
+        if groups[key] == nil { pending.insert(key, of: user, sequence: sequence) }
+    }
 
-    /// The number of groups that a user has created in one topic.
-    func count(of user: String, in topic: TopicName) -> Int { countsOfUsersInTopics[topic]?[user] ?? 0 }
+    /// Stops counting the pending groups whose records have arrived without making them known.
+    mutating func removePending(through sequence: UInt64) { pending.removeDelivered(through: sequence) }
 
     /// Whether there is room for a group that another node has created. This check allows more groups than the
     /// configured limit, because during a network partition each side can create groups up to that limit.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups.limit }
 
-    /// Returns a refusal if a limit prevents the user from creating another group in the topic.
-    ///
-    /// - Parameter pending: the groups that are still being created, each with its creator. They count towards the
-    ///   limits too.
-    func refusal(
-        of topic: TopicName, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String],
-        within settings: ShardSettings
-    ) -> Refusal? {
-        let new = pending.filter { groups[$0.key] == nil }
-        let ofTopic = keys(of: topic).count + new.count { $0.key.topic == topic }
-        let own = count(of: user, in: topic) + new.count { $0.key.topic == topic && $0.value == user }
+    /// Returns a refusal if a limit prevents the user from creating a group; nil if the group is known or pending.
+    func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, within settings: ShardSettings)
+        -> Refusal?
+    {
+        guard groups[key] == nil, !pending.contains(key) else { return nil }
+        let topic: TopicName = key.topic
+        let ofTopic: Int = keys(of: topic).count + pending.count(in: topic)
+        let own: Int = creators.count(of: user, in: topic) + pending.creators.count(of: user, in: topic)
         guard Self.hasRoom(settings.groups.perTopic, all: ofTopic, own: own, isManager) else {
             return .groupLimit(topic, own: own, all: ofTopic)
         }
-        let all = count + new.count
-        let ownOfAll = count(of: user) + new.count { $0.value == user }
+        let all: Int = count + pending.count
+        let ownOfAll: Int = creators.count(of: user) + pending.creators.count(of: user)
         guard Self.hasRoom(settings.groups.limit, all: all, own: ownOfAll, isAdmin) else {
             return .groupLimit(nil, own: ownOfAll, all: all)
         }
@@ -82,12 +85,4 @@ struct KnownGroups {
     /// The hard maximum number of groups, as a multiple of the configured limit. The configured limit is soft:
     /// `hasRoom` lets some users exceed it.
     private static var reserve: Int { 4 }
-
-    private mutating func count(_ change: Int, of user: String, in topic: TopicName) {
-        let count = countsOfUsers[user, default: 0] + change
-        countsOfUsers[user] = count > 0 ? count : nil
-        let inTopic: Int = self.count(of: user, in: topic) + change
-        countsOfUsersInTopics[topic, default: [:]][user] = inTopic > 0 ? inTopic : nil
-        if countsOfUsersInTopics[topic]?.isEmpty == true { countsOfUsersInTopics[topic] = nil }
-    }
 }

@@ -7,10 +7,6 @@ final class QueueGroupHandler {
     private let groupMembers: GroupMemberHandler
     private let deadLetters: DeadLetterWriter
     private var groups: QueueGroups
-    /// The new groups that this loop has just saved in the topic `$groups`. They are missing from `self.groups` until
-    /// the loop receives their records back from that topic. This dictionary makes them count towards the limits in the
-    /// meantime.
-    private var written: [GroupKey: (user: String, sequence: UInt64)] = [:]
     /// While the node has a write backlog, dead letters wait until this time.
     private var nextDeadLettersAt = MonotonicTime.zero
 
@@ -76,13 +72,12 @@ final class QueueGroupHandler {
 
     /// Returns a refusal if the group is new and would exceed a limit on the number of groups.
     private func limitRefusal(of key: GroupKey, in topic: TopicIndex, _ sessionIndex: SessionIndex) -> Refusal? {
-        written = written.filter { $0.value.sequence > context.topics.deliveredThrough }
         let principal = context.sessions[sessionIndex].principal
         let isManager =
             context.access.refusal(of: .manage, on: key.topic, context.topics[topic].definition, for: principal) == nil
         return groups.refusal(
             of: key, to: principal.user, isManager: isManager, isAdmin: context.access.isAdmin(principal),
-            pending: written.mapValues(\.user))
+            deliveredThrough: context.topics.deliveredThrough)
     }
 
     private static var groupTopic: TopicCreation {
@@ -131,7 +126,7 @@ final class QueueGroupHandler {
         if case .failure(let refusal)? = result { return refusal }
         if case .success(let receipt)? = result {
             context.sessions[sessionIndex].noteWrite(receipt.sequence)
-            if written[key] == nil { written[key] = (user, receipt.sequence) }
+            groups.addPending(key, of: user, sequence: receipt.sequence)
         }
         context.deliverPending(&turn)
         return nil

@@ -884,12 +884,19 @@ package struct QueueGroups {
     /// Returns a refusal if creating this group would exceed a limit on the number of groups. An existing group is
     /// never refused.
     ///
-    /// - Parameter pending: the groups that are being created, each with its creator. Their records have been written,
-    ///   but this event loop has not processed them yet.
-    package func refusal(
-        of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, pending: [GroupKey: String] = [:]
+    /// - Parameter deliveredThrough: the local sequence number of the last record that this event loop has received.
+    ///   The groups with earlier records are no longer pending after this call.
+    package mutating func refusal(
+        of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool, deliveredThrough: UInt64
     ) -> Refusal? {
-        records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin, pending: pending)
+        records.removePending(through: deliveredThrough)
+        return records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin)
+    }
+
+    /// Notes that this event loop has written a group's record, with a local sequence number. A new group counts
+    /// towards the limits from now on.
+    package mutating func addPending(_ key: GroupKey, of user: String, sequence: UInt64) {
+        records.addPending(key, of: user, sequence: sequence)
     }
 
     /// Removes expired groups to make room for others, at most once a second.

@@ -41,6 +41,43 @@ struct QueueGroupsTests {
         for item in ledger.drainMailbox() { groups.offer(item, item.record.message!, &topics, &turn) }
     }
 
+    /// Returns groups in which `ann` has just created a group in each of `count` topics.
+    private func withPendingGroups(_ count: UInt64) -> QueueGroups {
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
+        for number in 1...count {
+            let key = GroupKey(topic: topic("work/\(number)"), name: "g", acknowledges: true)
+            for _ in 1...2 { groups.addPending(key, of: "ann", sequence: number) }
+        }
+        return groups
+    }
+
+    @Test("count each new group towards its user's limit until its record is delivered")
+    func pendingGroups() {
+        let share = ShardSettings().groups.limit / 2
+        var groups = withPendingGroups(UInt64(share))
+        func refusal(_ name: String, to user: String = "ann", deliveredThrough: UInt64 = 0) -> Refusal? {
+            let key = GroupKey(topic: topic(name), name: "g", acknowledges: true)
+            return groups.refusal(
+                of: key, to: user, isManager: false, isAdmin: false, deliveredThrough: deliveredThrough)
+        }
+        #expect(refusal("new") == .groupLimit(nil, own: share, all: share))
+        #expect(refusal("new", to: "bob") == nil && refusal("work/1") == nil)
+        #expect(refusal("new", deliveredThrough: 1) == nil)
+    }
+
+    @Test(
+        "check the limits without visiting the groups that are being created",
+        .enabled(if: InstructionCount.isOptimized, "instructions are counted in release builds"))
+    func pendingGroupsCost() {
+        let counts: [Int] = [20, 1_000].compactMap { (size: UInt64) -> Int? in
+            var groups = withPendingGroups(size)
+            return InstructionCount.ofSecondRun {
+                _ = groups.refusal(of: key, to: "bob", isManager: false, isAdmin: false, deliveredThrough: 0)
+            }
+        }
+        if counts.count == 2 { #expect(counts[1] - counts[0] < 5_000) }
+    }
+
     private func work(in turn: Turn) -> [GroupDelivery] {
         turn.effects.compactMap { effect in
             guard case .peerMessage(.work(let work), _, _, _) = effect else { return nil }
