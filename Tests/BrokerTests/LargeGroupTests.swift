@@ -11,55 +11,86 @@ struct LargeGroupTests {
         case deliver
         /// A message, and an ack that makes room for it, while all members are busy.
         case deliverWhenBusy
+        /// The deletion of a topic, while almost all members are busy and each has a topic waiting.
+        case deleteTopic
     }
+
+    private static let allowedGrowth = 10_000
 
     @Test(
         "is the same as in a small group",
         .enabled(if: InstructionCount.isOptimized, "instructions are counted in release builds"),
         arguments: Input.allCases)
     func constant(input: Input) {
-        guard let few = Team(size: 40).lowestCount(of: input), let many = Team(size: 999).lowestCount(of: input) else {
+        let (few, many) = (Team(size: 40, for: input), Team(size: 999, for: input))
+        // Swift sets up types and globals at their first use. That work must not be counted.
+        few.rehearse()
+        guard let baseline = few.count() else {
             return print("instructions are not counted: the system lets no process trace another")
         }
-        #expect(many - few < 10_000, "a visit to each member takes more than 10 instructions")
+        // A collection sometimes grows during an attempt, so there are several.
+        var growth = Int.max
+        for _ in 0..<4 where growth >= Self.allowedGrowth { growth = (many.count() ?? .max) - baseline }
+        #expect(growth < Self.allowedGrowth, "a visit to each member takes more than 10 instructions")
     }
 }
 
 /// A group for `jobs/+` whose members all belong to different users, and take one message at a time.
 private final class Team {
     private let bench = Bench.withConsumers()
-    private let size: Int
+    private let input: LargeGroupTests.Input
     private var lastIndex: UInt32 = 0
     private var inFlight: [(member: ConnectionID, number: UInt16)] = []
 
-    init(size: Int) {
-        self.size = size
+    init(size: Int, for input: LargeGroupTests.Input) {
+        self.input = input
         bench.create("jobs/open")
-        _ = bench.ledger.createTopic(
-            TopicCreation(
-                name: topic("jobs/alice"), kind: .stream, durability: .disk, owner: "alice", groups: [],
-                settings: TopicSettings(permission: .ownerOnly)))
-        bench.deliver()
         bench.onNotice = { [unowned self] member, notice in
             if case .consumer(.delivery(let delivery)) = notice { inFlight.append((member, delivery.number)) }
         }
         bench.onReply = { _, _, reply in #expect(!Words.of(reply).contains("refused")) }
-        for number in 0..<size { join(open(number == 0 ? "alice" : "user\(number)")) }
+        for number in 0..<size { join(open("user\(number)")) }
+        let busyCount: Int =
+            switch input {
+            case .join, .leave: 0
+            case .deliver: 1
+            case .deliverWhenBusy: size
+            case .deleteTopic: size - 1
+            }
+        if input == .deliverWhenBusy {
+            publish("jobs/open", count: size)
+        } else {
+            for number in 0..<busyCount { overload("user\(number)") }
+        }
+        #expect(inFlight.count == busyCount)
     }
 
-    /// The lowest number of instructions in several attempts, because a collection sometimes grows during one.
-    func lowestCount(of input: LargeGroupTests.Input) -> Int? {
-        if input == .deliver { publish("jobs/alice", count: 2) }
-        if input == .deliverWhenBusy { publish("jobs/open", count: size) }
-        let busyCount: Int = input == .deliver ? 1 : input == .deliverWhenBusy ? size : 0
-        #expect(inFlight.count == busyCount)
-        let counts: [Int?] = (0..<4).map { _ in count(input) }
-        #expect(inFlight.count == busyCount)
-        return counts.compactMap { $0 }.min()
+    /// Publishes two messages that only this user may take, so that the second one waits.
+    private func overload(_ user: String) {
+        _ = bench.ledger.createTopic(
+            TopicCreation(
+                name: topic("jobs/\(user)"), kind: .stream, durability: .disk, owner: user, groups: [],
+                settings: TopicSettings(permission: .ownerOnly)))
+        bench.deliver()
+        publish("jobs/\(user)", count: 2)
     }
 
-    private func count(_ input: LargeGroupTests.Input) -> Int? {
+    func rehearse() {
+        bench.countsInstructions = false
+        _ = count()
+        bench.countsInstructions = true
+    }
+
+    /// Takes the input once, and returns the number of instructions.
+    func count() -> Int? {
+        let busyCount: Int = inFlight.count
+        defer { #expect(inFlight.count == busyCount) }
         switch input {
+        case .deleteTopic:
+            bench.create("jobs/brief")
+            runUntilIdle()
+            _ = bench.ledger.destroyTopic(topic("jobs/brief"), authorizedBy: nil)
+            return bench.instructions { bench.deliver() }
         case .join:
             let newcomer = open("newcomer")
             defer { leave(newcomer) }

@@ -22,6 +22,8 @@ struct Cohorts {
     private var admins = ArrivalList<Int>()
     /// For each cohort, the topics that wait for one of its members. A topic can be in several lists.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
+    /// For each waiting topic, the few cohorts for which it waits.
+    private var awaited: [TopicName: [Int]] = [:]
 
     /// The cohort with these rights. It must exist.
     subscript(rights: Int) -> Cohort {
@@ -46,7 +48,7 @@ struct Cohorts {
         guard self[rights].memberCount == 0 else { return }
         cohorts[rights] = nil
         cohorts.shrinkIfSparse()
-        waiting[rights] = nil
+        while let topic = firstWaitingTopic(for: rights) { stopWaiting(topic, for: rights) }
         all.remove(rights)
         admins.remove(rights)
     }
@@ -68,18 +70,23 @@ struct Cohorts {
     func firstWaitingTopic(for rights: Int) -> TopicName? { waiting[rights]?.first }
 
     mutating func wait(_ topic: TopicName, for rights: Int) {
+        guard waiting[rights]?.contains(topic) != true else { return }
         waiting[rights].append(topic)
+        awaited[topic, default: []].append(rights)
         if free.contains(rights) { ready.append(rights) }
     }
 
     mutating func stopWaiting(_ topic: TopicName, for rights: Int) {
         waiting[rights].remove(topic)
         if waiting[rights] == nil { ready.remove(rights) }
+        awaited[topic]?.removeAll { $0 == rights }
+        if awaited[topic]?.isEmpty == true { awaited[topic] = nil }
+        awaited.shrinkIfSparse()
     }
 
     mutating func stopWaiting(_ topic: TopicName) {
-        for rights in Array(waiting.keys) { stopWaiting(topic, for: rights) }
+        for rights in awaited[topic] ?? [] { stopWaiting(topic, for: rights) }
     }
 
-    mutating func removeWaitingTopics() { (waiting, ready) = ([:], ArrivalList()) }
+    mutating func removeWaitingTopics() { (waiting, awaited, ready) = ([:], [:], ArrivalList()) }
 }
