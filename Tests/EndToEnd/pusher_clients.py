@@ -56,6 +56,12 @@ class Socket:
         self.ask_for(channel, member)
         return self.expect(SUCCEEDED)
 
+    def subscribe_to_all(self, channels):
+        for channel in channels:
+            self.ask_for(channel)
+        for _ in channels:
+            self.expect(SUCCEEDED)
+
     def ask_to_sign_in(self, **user):
         text = json.dumps(user)
         signature = sign(f"{self.app}-secret", f"{self.id}::user::{text}")

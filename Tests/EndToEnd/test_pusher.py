@@ -245,6 +245,21 @@ def test_subscriptions_are_counted_over_the_cluster(nodes, client):
     assert server(nodes[0]).channels_info("counted") == {"channels": {}}
 
 
+@pytest.mark.parametrize("app", ["shop", "shared", "own"])
+def test_thousands_of_channels_are_listed_once_whatever_the_prefixes_of_their_app(nodes, client, app):
+    channels = [f"{kind}many-{app}-{number}" for kind in ("", "private-") for number in range(1_000)]
+    for start in range(0, len(channels), 500):
+        client(nodes[0], app).subscribe_to_all(channels[start : start + 500])
+    await_count(nodes, channels[-1], 1, app)
+
+    def listed():
+        request = server(nodes[0], app)._pusher_client.channels_info.make_request()
+        pairs = requests.get(request.url, timeout=LIMIT).json(object_pairs_hook=list)[0][1]
+        return sorted(name for name, _ in pairs if "many-" in name)
+
+    eventually("all channels are listed", lambda: listed() == sorted(channels))
+
+
 def test_users_get_their_events_and_are_watched(nodes, client):
     watcher, eve, max_ = (client(node) for node in nodes)
     eve.sign_in(id="eve")
@@ -447,11 +462,7 @@ def test_the_webhooks_for_a_lost_node_do_not_block_a_loop(tmp_path, client, monk
             await_all("channel_vacated")
 
         for start in range(0, len(channels), 500):
-            socket = client(nodes[1])
-            for channel in channels[start : start + 500]:
-                socket.ask_for(channel)
-            for _ in range(500):
-                socket.expect(SUCCEEDED)
+            client(nodes[1]).subscribe_to_all(channels[start : start + 500])
         await_all("channel_occupied")
         await_count(nodes, channels[-1], 1)
         with probed_loops(nodes[0], 1) as delays:

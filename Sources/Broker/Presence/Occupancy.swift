@@ -22,9 +22,7 @@ package struct Occupancy {
     private var ownCounts: (ordinary: OwnCounts, system: OwnCounts)
     /// For each client address, the number of this loop's subscriptions that have the option `counted`.
     private var countsOfAddresses: [AddressKey: Int] = [:]
-    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
-    /// included. Topics without any are left out.
-    package private(set) var counts: [TopicName: Int] = [:]
+    package private(set) var occupied = OccupiedTopics()
     private var countObservers: [TopicName: ConnectionList] = [:]
     /// The topics whose subscriber count is waiting to be reported after a delay.
     private var delayed: Set<TopicName> = []
@@ -107,7 +105,7 @@ package struct Occupancy {
         for name in names.prefix(Self.watchLimit) where watchers[name]?.contains(connection) != true {
             watchers[name].append(connection)
             watched[connection, default: []].append(name)
-            turn.emit(.notify(connection, .presenceCount(name, counts[name] ?? 0)))
+            turn.emit(.notify(connection, .presenceCount(name, occupied.counts[name] ?? 0)))
         }
     }
 
@@ -118,9 +116,7 @@ package struct Occupancy {
     // MARK: Changes on any node
 
     package mutating func countChanged(_ name: TopicName, to count: Int, _ turn: inout Turn) {
-        let wasOccupied = counts[name] != nil
-        counts[name] = count > 0 ? count : nil
-        if wasOccupied != (count > 0) { notify(watchers[name], of: .presenceCount(name, count), &turn) }
+        if occupied.setCount(count, of: name) { notify(watchers[name], of: .presenceCount(name, count), &turn) }
         guard countObservers[name] != nil else { return }
         if count <= Self.immediateCountLimit {
             reportCount(of: name, &turn)
@@ -144,7 +140,7 @@ package struct Occupancy {
     private mutating func sendCount(of name: TopicName, _ turn: inout Turn) {
         guard let observers = countObservers[name] else { return }
         unreported.charge(extra: observers.count - 1, at: turn.now.monotonic)
-        notify(observers, of: .presenceCount(name, counts[name] ?? 0), &turn)
+        notify(observers, of: .presenceCount(name, occupied.counts[name] ?? 0), &turn)
     }
 
     package func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {

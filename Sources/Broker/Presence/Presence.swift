@@ -328,9 +328,7 @@ package struct Presence {
 
     // MARK: Counted subscriptions
 
-    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
-    /// included. Topics without any are left out.
-    package var subscriberCounts: [TopicName: Int] { occupancy.counts }
+    package var occupiedTopics: OccupiedTopics { occupancy.occupied }
 
     /// Returns the reason why a subscription with these options cannot be added; nil if it can.
     func refusal(of options: OccupancyOptions, for filter: TopicFilter, from address: AddressKey) -> Refusal? {

@@ -18,8 +18,7 @@ final class PresenceHandler {
     /// member of three topics counts three times.
     var announcements: AnnouncementCounts<ConnectionID> { presence.counts }
 
-    /// For each topic, how many subscriptions have the option ``OccupancyOptions/counted``, across all nodes.
-    var subscriberCounts: [TopicName: Int] { presence.subscriberCounts }
+    var occupiedTopics: OccupiedTopics { presence.occupiedTopics }
 
     /// Checks the presence limits just before a subscription becomes active. Returns nil if the subscription is
     /// allowed. The limits apply only if the subscriber will be listed as a member of the topic, or included in its

@@ -104,7 +104,6 @@ extension Shard {
         return (total.positions, total.messages)
     }
 
-    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
-    /// included. Topics with a count of 0 are left out.
-    package var occupiedTopics: [TopicName: Int] { presence.subscriberCounts }
+    /// The topics that have subscriptions with the option `counted`. Do not keep the value, or the shard must copy it.
+    package var occupiedTopics: OccupiedTopics { presence.occupiedTopics }
 }

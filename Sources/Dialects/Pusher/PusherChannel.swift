@@ -65,6 +65,14 @@ package struct PusherNamespace: Equatable, Sendable {
         userPrefix = "$pusher/\(app)/users/"
     }
 
+    /// The prefixes under which to look for the topics of all public, private and presence channels. No topic starts
+    /// with two of them. Nil stands for the empty prefix.
+    package var topicPrefixes: [TopicName?] {
+        let prefixes: [TopicName] = [publicPrefix, privatePrefix].compactMap { try? TopicName($0).composed }.sorted()
+        guard prefixes.count == 2 else { return [nil] }
+        return prefixes[1].text.utf8.starts(with: prefixes[0].text.utf8) ? [prefixes[0]] : prefixes
+    }
+
     /// Checks a channel name, and finds its topic.
     package func channel(_ name: String) throws(PusherError) -> PusherChannel {
         let kind = PusherChannel.Kind(of: name)

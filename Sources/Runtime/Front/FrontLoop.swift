@@ -183,7 +183,7 @@ package final class FrontLoop {
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }
 
-    var occupiedTopics: [TopicName: Int] { shard.occupiedTopics }
+    var occupiedTopics: OccupiedTopics { shard.occupiedTopics }
 
     func groups(of topic: TopicName?, limit: Int) -> [GroupSummary] {
         shard.groupSummaries(of: topic, limit: limit, at: settings.clock().wall)

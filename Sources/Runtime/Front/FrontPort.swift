@@ -254,9 +254,13 @@ package final class FrontPort: MailboxReader {
         return counts
     }
 
-    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option
-    /// ``OccupancyOptions/counted`` are included. Topics without such subscriptions are omitted.
-    func occupiedTopics() async -> [TopicName: Int] { await ask { $0.occupiedTopics } ?? [:] }
+    /// The topics whose names start with `prefix`, and that have subscriptions with the option
+    /// ``OccupancyOptions/counted`` on any node. See ``OccupiedTopics/page(startingWith:after:limit:)``.
+    func occupiedTopics(startingWith prefix: TopicName?, after last: TopicName?, limit: Int) async
+        -> [(name: TopicName, count: Int)]
+    {
+        await ask { $0.occupiedTopics.page(startingWith: prefix, after: last, limit: limit) } ?? []
+    }
 
     /// Describes up to `limit` of the loop's queue groups for `topic`, or for all topics if `topic` is nil.
     func groups(of topic: TopicName?, limit: Int) async -> [GroupSummary] {

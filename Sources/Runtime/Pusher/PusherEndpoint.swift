@@ -126,17 +126,21 @@ struct PusherEndpoint: Sendable {
         // confirmed subscription. A dummy presence query does this, because its answer is queued behind those events.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
-        var checkedCount = 0
-        for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {
-            checkedCount += 1
-            if checkedCount.isMultiple(of: Self.channelsPerStep) { await Task.yield() }
-            guard let channel = app.settings.namespace.channel(of: topic), channel.name.hasPrefix(prefix) else {
-                continue
-            }
-            var state = PusherChannelState(channel, attributes)
-            state.subscriptions = subscriptions
-            if attributes.contains(.userCount) { try await count(&state) }
-            states.append(state)
+        let (port, namespace) = (rest.front(of: context), app.settings.namespace)
+        for topicPrefix in namespace.topicPrefixes {
+            var last: TopicName?
+            repeat {
+                let page = await port.occupiedTopics(
+                    startingWith: topicPrefix, after: last, limit: Self.channelsPerStep)
+                for (topic, subscriptions) in page {
+                    guard let channel = namespace.channel(of: topic), channel.name.hasPrefix(prefix) else { continue }
+                    var state = PusherChannelState(channel, attributes)
+                    state.subscriptions = subscriptions
+                    if attributes.contains(.userCount) { try await count(&state) }
+                    states.append(state)
+                }
+                last = page.count == Self.channelsPerStep ? page.last?.name : nil
+            } while last != nil
         }
         return states.sorted { $0.channel.name < $1.channel.name }
     }

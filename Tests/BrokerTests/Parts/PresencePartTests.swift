@@ -112,9 +112,28 @@ struct PresencePartTests {
         var (presence, turn) = (Presence(settings: ShardSettings()), Turn())
         presence.watch([room], for: .number(1), &turn)
         presence.subscriberCountChanged(room, to: 2, &turn)
-        #expect(presence.subscriberCounts == [room: 2])
+        #expect(presence.occupiedTopics.counts == [room: 2])
         presence.closed(.number(1), &turn)
         presence.subscriberCountChanged(room, to: 0, &turn)
         #expect(turn.words == ["1 count room 0", "1 count room 2"])
+    }
+
+    @Test("lists the occupied topics with a prefix in pages, even if the last topic of a page is vacated")
+    func occupiedPages() {
+        var (presence, turn) = (Presence(settings: ShardSettings()), Turn())
+        for name in ["b/3", "c/1", "b/1", "a/1", "b", "b/2", "b0", "b/2"] {
+            presence.subscriberCountChanged(topic(name), to: name.count, &turn)
+        }
+        func page(_ prefix: String?, after last: String? = nil) -> [String] {
+            presence.occupiedTopics.page(startingWith: prefix.map(topic), after: last.map(topic), limit: 2)
+                .map { "\($0.name) \($0.count)" }
+        }
+        #expect(page(nil) == ["a/1 3", "b 1"])
+        #expect(page("b/") == ["b/1 3", "b/2 3"])
+        #expect(page("b/", after: "b/2") == ["b/3 3"])
+        for _ in 1...2 { presence.subscriberCountChanged(topic("b/2"), to: 0, &turn) }
+        #expect(page("b/", after: "b/2") == ["b/3 3"])
+        #expect(page("b/") == ["b/1 3", "b/3 3"])
+        #expect(page("d/").isEmpty)
     }
 }

@@ -49,7 +49,7 @@ final class LoopPresence {
         }
         loop.callShard { $0.presenceChanged(routing, at: $1, into: &$2) }
         processInbox(on: loop)
-        inbox.compactIfLong(subscribers: loop.occupiedTopics)
+        inbox.compactIfLong(subscribers: loop.occupiedTopics.counts)
     }
 
     private func processInbox(on loop: FrontLoop) {
