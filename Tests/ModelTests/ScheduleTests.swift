@@ -270,4 +270,28 @@ struct ScheduleTests {
             #expect(expected.liveSchedules.allSatisfy { !removed.contains($0.id) }, "seed \(seed)")
         }
     }
+
+    @Test("is listed only for its creator, even if an earlier creation with its id arrives late")
+    func listsOfUsers() throws {
+        var registry = Registry()
+        let sample = try Self.schedule("one", .interval(.seconds(5)))
+        func merge(_ change: ScheduleChange, at time: UInt64) {
+            let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 7))
+            registry.merge(change, stamp: Stamp(time: HybridTime(milliseconds: time, counter: 0), origin: origin))
+        }
+        func create(_ id: String, by user: String, at time: UInt64) {
+            let schedule = Schedule(
+                id: id, name: id, timing: sample.timing, action: sample.action,
+                creator: Principal(user: user, roles: []), created: WallTime(milliseconds: Int64(time)))
+            merge(.created(schedule), at: time)
+        }
+        func lists() -> [[String]] { ["ann", "bob"].map { registry.liveSchedules(of: $0).map(\.id) } }
+        for (id, time) in [("a", 9), ("b", 5), ("c", 7)] as [(String, UInt64)] { create(id, by: "ann", at: time) }
+        #expect(lists() == [["b", "c", "a"], []])
+        create("c", by: "bob", at: 1)
+        create("a", by: "bob", at: 10)
+        #expect(lists() == [["b", "a"], ["c"]])
+        for id in ["b", "c"] { merge(.removed(id: id), at: 11) }
+        #expect(lists() == [["a"], []])
+    }
 }

@@ -100,8 +100,15 @@ package struct Registry: Equatable, Sendable {
     }
 
     /// All existing schedules, sorted by creation time.
-    package var liveSchedules: [Schedule] {
-        scheduleUsage.liveIDs.compactMap { schedules[$0]?.schedule }
+    package var liveSchedules: [Schedule] { sortedSchedules(scheduleUsage.liveIDs) }
+
+    /// The existing schedules that a user has created, sorted by creation time.
+    package func liveSchedules(of user: String) -> [Schedule] {
+        sortedSchedules(scheduleUsage.liveIDsOfUsers[user] ?? [])
+    }
+
+    private func sortedSchedules(_ ids: Set<String>) -> [Schedule] {
+        ids.compactMap { schedules[$0]?.schedule }
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 

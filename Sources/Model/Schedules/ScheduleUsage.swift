@@ -3,6 +3,8 @@
 struct ScheduleUsage: Equatable, Sendable {
     /// The ids of the existing schedules.
     private(set) var liveIDs: Set<String> = []
+    /// The same ids, by the user who created the schedule.
+    private(set) var liveIDsOfUsers: [String: Set<String>] = [:]
     private(set) var cluster = Counts()
     private var users: [String: Counts] = [:]
 
@@ -44,6 +46,11 @@ struct ScheduleUsage: Equatable, Sendable {
     mutating func replace(_ old: ScheduleEntry?, by new: ScheduleEntry, id: String) {
         if let old { count(old, -1) }
         count(new, 1)
+        if let user = old?.schedule?.creator.user {
+            liveIDsOfUsers[user]?.remove(id)
+            if liveIDsOfUsers[user]?.isEmpty == true { liveIDsOfUsers[user] = nil }
+        }
+        if let user = new.schedule?.creator.user { liveIDsOfUsers[user, default: []].insert(id) }
         if new.schedule == nil {
             liveIDs.remove(id)
         } else {

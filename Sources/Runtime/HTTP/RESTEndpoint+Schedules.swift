@@ -11,7 +11,7 @@ extension RESTEndpoint {
     func listSchedules(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         var visible: [(schedule: Schedule, showsContent: Bool)] = []
-        for schedule in try await visibleSchedules(among: services.schedules(), request, context) {
+        for schedule in try await visibleSchedules(request, context, among: { services.schedules(of: $0) }) {
             let showsContent = await isContentReadable(of: schedule, by: principal, context)
             visible.append((schedule, showsContent))
         }
@@ -155,16 +155,19 @@ extension RESTEndpoint {
     }
 
     /// Returns the schedules that the user may see. This can parse the SQL of each candidate.
+    ///
+    /// - Parameter candidates: returns the schedules to check. It may leave out those that the given user has not
+    ///   created. The user is nil for an admin.
     private func visibleSchedules(
-        among candidates: [Schedule], _ request: Request, _ context: RoostContext
+        _ request: Request, _ context: RoostContext, among candidates: (String?) -> [Schedule]
     ) async throws -> [Schedule] {
         let principal = try principal(request).get()
         let isAdmin =
             await front(of: context).refusal(
                 of: .manage, on: try RequestReading.topicName(ScheduleRunner.topic), to: principal) == nil
-        if isAdmin { return candidates }
+        if isAdmin { return candidates(nil) }
         var visible: [Schedule] = []
-        for schedule in candidates where schedule.creator.user == principal.user {
+        for schedule in candidates(principal.user) where schedule.creator.user == principal.user {
             // A schedule created while authentication was off has a creator with the admin role but no user name.
             // Anonymous clients have no name either, so they would pass as its creator once authentication is on. Hide
             // it from them.
@@ -184,7 +187,7 @@ extension RESTEndpoint {
         _ = try principal(request).get()
         let id = percentDecoded(request.uri.path.dropFirst("/api/v1/schedules/".count).utf8) ?? ""
         let candidates: [Schedule] = services.schedule(id).map { [$0] } ?? []
-        guard let found = try await visibleSchedules(among: candidates, request, context).first else {
+        guard let found = try await visibleSchedules(request, context, among: { _ in candidates }).first else {
             throw Refusal.scheduleUnknown(id)
         }
         return found

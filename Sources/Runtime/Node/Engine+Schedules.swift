@@ -6,7 +6,11 @@ extension Engine {
     /// How long a request to change a schedule waits for the change to reach this node's disk.
     private static let storeTimeout: Duration = .seconds(10)
 
-    package func schedules() -> [Schedule] { ledger.read { $0.registry.liveSchedules } }
+    package func schedules(of user: String?) -> [Schedule] {
+        ledger.read { sequencer in
+            user.map { sequencer.registry.liveSchedules(of: $0) } ?? sequencer.registry.liveSchedules
+        }
+    }
 
     package func schedule(_ id: String) -> Schedule? { ledger.read { $0.registry.schedules[id]?.schedule } }
 

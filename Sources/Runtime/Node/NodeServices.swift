@@ -98,8 +98,8 @@ package protocol NodeServices: Sendable {
     /// Deletes the backup. Returns false if there is none with this id.
     func endBackup(_ id: String) async -> Bool
 
-    /// All schedules of the cluster, in order of creation.
-    func schedules() -> [Schedule]
+    /// The schedules that a user has created, in order of creation. Pass nil for those of all users.
+    func schedules(of user: String?) -> [Schedule]
 
     /// The schedule with this id; nil if there is none.
     func schedule(_ id: String) -> Schedule?

@@ -180,7 +180,7 @@ final class LoneNode: NodeServices {
                 topics.map { TopicDescription(definition: $0, statistics: empty, subscribers: 0, heads: Cursor()) }))
     }
 
-    func schedules() -> [Schedule] { [] }
+    func schedules(of user: String?) -> [Schedule] { [] }
 
     func schedule(_ id: String) -> Schedule? { nil }
 
