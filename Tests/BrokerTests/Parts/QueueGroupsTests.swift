@@ -238,7 +238,9 @@ struct QueueGroupsTests {
     }
 }
 
-private func groupDelivery(_ number: UInt64, from origin: UInt64 = 2) -> GroupDelivery {
+private func groupDelivery(_ number: UInt64, from origin: UInt64 = 2, to member: ConnectionID = .number(1))
+    -> GroupDelivery
+{
     let key = GroupKey(topic: topic("work"), name: "g", acknowledges: true)
     let message = Message(
         topic: key.topic, generation: 1, offset: number, event: "e", key: nil, publisher: "", source: "",
@@ -248,7 +250,7 @@ private func groupDelivery(_ number: UInt64, from origin: UInt64 = 2) -> GroupDe
         origin: origin, slot: .system, position: number, time: HybridTime(milliseconds: 1), seen: 0,
         body: .message(message))
     return GroupDelivery(
-        id: DeliveryID(origin: origin, loop: 0, number: number), connection: .number(1), session: "s1", key: key,
+        id: DeliveryID(origin: origin, loop: 0, number: number), connection: member, session: "s1", key: key,
         attempt: 1, item: Sequenced(sequence: 0, record: record))
 }
 
@@ -323,6 +325,22 @@ struct HeldDeliveriesTests {
         counts.append(held.removeWork(for: .number(1), in: nil).count)
         counts.append(held.remove { _ in true }.count)
         #expect(counts == [0, 0, 3, 1, 0])
+    }
+
+    @Test("stay in order for the other members when one member leaves")
+    func remainingMembers() {
+        var held = HeldDeliveries()
+        for number: UInt64 in 1...5 {
+            let delivery = groupDelivery(number, to: .number(number.isMultiple(of: 2) ? 1 : 2))
+            held.append(HeldDeliveries.Entry(delivery: .queueGroup(delivery), deadline: .after(.seconds(number))))
+        }
+        func numbers(_ deliveries: [HeldDeliveries.Delivery]) -> [UInt64] {
+            deliveries.compactMap { if case .queueGroup(let work) = $0 { work.item.record.position } else { nil } }
+        }
+        #expect(numbers(held.removeWork(for: .number(1), in: nil)) == [2, 4])
+        #expect(numbers(held.remove { $0.deadline <= .after(.seconds(2)) }) == [1])
+        #expect(numbers(held.removeWork(for: .number(2), in: topic("work"))) == [3, 5])
+        #expect(held.isEmpty)
     }
 }
 
