@@ -158,6 +158,33 @@ struct ConsumerRightsTests {
         #expect(peer.ledger.records.contains { $0.record.message?.topic == .retained } == hasTopic)
     }
 
+    @Test("does not retain its will in a table into which its stream was merged")
+    func willInTable() throws {
+        closeWithPendingWill(as: full, isRetained: true)
+        let peer = peer()
+        peer.create("b/1", kind: .table)
+        let successor = peer.openConsumer(0, as: full, resumes: false)
+        try exchange(with: peer)
+        #expect(peer.lines(successor) == ["created"])
+        #expect(!peer.ledger.records.contains { $0.record.message?.topic == .retained })
+    }
+
+    @Test("leaves no retained message in a table into which its stream is merged later")
+    func retainedInTable() {
+        closeWithPendingWill(as: full, isRetained: true)
+        let client = bench.openConsumer(0, as: full, resumes: false)
+        _ = bench.lines(client)
+        func readRetained() -> [String] {
+            bench.deliver()
+            bench.send(.retained(filter("b/1"), after: nil), from: client)
+            bench.runUntilIdle()
+            return bench.lines(client)
+        }
+        #expect(readRetained() == ["retained [b/1]"])
+        bench.ledger.createEarlier(topic("b/1"), durability: .disk, kind: .table)
+        #expect(readRetained() == ["retained []"])
+    }
+
     @Test("does not publish its will with an owner's rights if another user's topic has taken the name")
     func willAfterMerge() throws {
         let alice = Principal(user: "alice", roles: ["user"])

@@ -195,9 +195,11 @@ package final class Authorizer {
     }
 
     /// Returns false if the message has expired, its topic was deleted, or the session may not read that topic.
+    /// Also returns false in a table. It can have a retained message if a stream of the same name was merged into it.
     func mayReceive(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = readable(retained.message.topic, sessionIndex) else { return false }
-        return context.topics[topic].definition.generation == retained.message.generation
+        let definition: TopicDefinition = context.topics[topic].definition
+        return definition.kind == .stream && definition.generation == retained.message.generation
             && retained.message.expiry.map { $0 > now } ?? true
     }
 

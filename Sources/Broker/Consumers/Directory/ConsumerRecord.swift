@@ -188,9 +188,10 @@ package struct StoredWill: Sendable {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
         // A fenced node may have outdated permissions, but its ledger would accept the will as an internal record.
         if let reason = ledger.fenceReason { throw .unavailable(reason) }
-        guard let entry = ledger.topicEntry(draft.topic), let topic = entry.live, topic.generation == generation else {
-            return
-        }
+        // The will's stream may have been merged into a table of the same name.
+        guard let entry = ledger.topicEntry(draft.topic), let topic = entry.live, topic.generation == generation,
+            topic.kind == .stream
+        else { return }
         // This node's mask does not count if it is older than the one that has allowed the will.
         guard isAllowed(in: topic) || topicVersion?.hasNewerSettings(than: entry) == true else { return }
         if draft.isRetained {
