@@ -157,6 +157,16 @@ struct PusherWebhookTests {
         PusherWebhooks(apps: [app], origin: origin(2), at: WallTime(milliseconds: 0))
     }
 
+    /// The channel of each event in the requests among `effects`.
+    private static func postedChannels(in effects: [PusherWebhooks.Effect]) throws -> [String] {
+        var channels: [String] = []
+        for case .post(let request) in effects {
+            channels +=
+                try JSONView(parsing: request.body)["events"]?.elements().compactMap { $0["channel"]?.string } ?? []
+        }
+        return channels
+    }
+
     @Test("reports each change once", arguments: stories)
     func reports(steps: [Step], expected: [String]) throws {
         var (webhooks, now, isUp) = (Self.webhooks(), MonotonicTime.zero, true)
@@ -223,11 +233,28 @@ struct PusherWebhookTests {
             for _ in 0..<count { webhooks.enqueue(event, at: .zero, into: &effects) }
         }
         webhooks.advance(to: Now(monotonic: .zero, wall: WallTime(milliseconds: 0)), into: &effects)
-        var channels: [String] = []
-        for case .post(let request) in effects {
-            channels +=
-                try JSONView(parsing: request.body)["events"]?.elements().compactMap { $0["channel"]?.string } ?? []
-        }
+        let channels: [String] = try Self.postedChannels(in: effects)
         #expect(channels.suffix(2) == ["cache-a", "private-cache-a"])
+    }
+
+    @Test("keeps its copy of a private channel's event during a flood in public channels")
+    func publicFloodBeforeTakeover() throws {
+        var (webhooks, effects) = (Self.webhooks(), [PusherWebhooks.Effect]())
+        let now = Now(monotonic: .zero, wall: WallTime(milliseconds: 0))
+        let entry = PresenceEntry(subscribers: 1, since: now.wall)
+        func occupy(_ name: String) throws {
+            let key = PresenceKey(.subscribers, in: try app.settings.namespace.channel(name).topic, connection: "0")
+            let event = PresenceEvent(.updated, key, entry, node: "1", id: NodeID(rawValue: 1), count: 1)
+            webhooks.presenceChanged([event], at: .zero, into: &effects)
+            if webhooks.isBehind { webhooks.advance(to: now, into: &effects) }
+        }
+        webhooks.peersChanged(LivingPeers(runs: [Self.origin(1)]), at: .zero, into: &effects)
+        try occupy("private-a")
+        for number in 0...100_000 { try occupy("b\(number)") }
+        #expect(effects.isEmpty)
+        webhooks.peersChanged(LivingPeers(runs: []), at: .zero, into: &effects)
+        webhooks.advance(to: now, into: &effects)
+        let channels: [String] = try Self.postedChannels(in: effects)
+        #expect(channels.contains("private-a"))
     }
 }

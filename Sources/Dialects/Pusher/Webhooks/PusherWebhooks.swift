@@ -21,9 +21,9 @@ package struct PusherWebhooks {
     private var budget = PusherWebhooks.portion
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// Backup copies of pending events, keyed by fingerprint. Only the oldest node sends webhooks. An event is pending
+    /// Backup copies of pending events. Only the oldest node sends webhooks. An event is pending
     /// until that node delivers it or gives up. If that node stops, this node may have to send these events.
-    private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
+    private var standby = StandbyEvents()
     /// Another node can report a webhook event as delivered or dropped before this node has seen the event. Such events
     /// are remembered here, so that this node ignores them when they appear.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
@@ -128,7 +128,7 @@ package struct PusherWebhooks {
         // Remove the stored event that this event makes obsolete. For example, when a user leaves, remove the event
         // that says the user joined. Otherwise this node could send the obsolete event after taking over the webhooks.
         _ = standby.remove(opposite.fingerprint)
-        standby.insert(event, for: event.fingerprint, at: now)
+        standby.insert(event, at: now)
     }
 
     /// Records that another node has delivered or dropped these events.
@@ -163,6 +163,35 @@ package struct PusherWebhooks {
             if let request = queues[app]?.nextRequest(from: origin, at: now) { effects.append(.post(request)) }
         }
     }
+}
+
+/// The events that a node keeps in case it must take over, keyed by fingerprint.
+///
+/// Anybody can cause events in public channels. They have their own cache, so that a flood cannot push out the others.
+private struct StandbyEvents {
+    private var publicEvents = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
+    private var signedEvents = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
+
+    mutating func insert(_ event: PusherWebhookEvent, at now: MonotonicTime) {
+        if event.isPublic {
+            publicEvents.insert(event, for: event.fingerprint, at: now)
+        } else {
+            signedEvents.insert(event, for: event.fingerprint, at: now)
+        }
+    }
+
+    /// Removes an event. Returns whether it was there.
+    mutating func remove(_ fingerprint: UInt64) -> Bool {
+        publicEvents.remove(fingerprint) || signedEvents.remove(fingerprint)
+    }
+
+    mutating func expire(at now: MonotonicTime) {
+        publicEvents.expire(at: now)
+        signedEvents.expire(at: now)
+    }
+
+    /// Removes and returns all events. The events of each channel are in order.
+    mutating func drain() -> [PusherWebhookEvent] { signedEvents.drain() + publicEvents.drain() }
 }
 
 /// A cache whose keys are fingerprints (hashes). The cache drops a value when the value expires, or when ``limit``
