@@ -23,9 +23,8 @@ struct LargeGroupTests {
         arguments: Input.allCases)
     func constant(input: Input) {
         let (few, many) = (Team(size: 40, for: input), Team(size: 999, for: input))
-        // Swift sets up types and globals at their first use. That work must not be counted.
-        few.rehearse()
-        guard let baseline = few.count() else {
+        // The baseline is the lowest of several counts, because a high one would hide growth.
+        guard let baseline = (0..<4).compactMap({ _ in few.count() }).min() else {
             return print("instructions are not counted: the system lets no process trace another")
         }
         // A collection sometimes grows during an attempt, so there are several.
@@ -73,12 +72,6 @@ private final class Team {
                 settings: TopicSettings(permission: .ownerOnly)))
         bench.deliver()
         publish("jobs/\(user)", count: 2)
-    }
-
-    func rehearse() {
-        bench.countsInstructions = false
-        _ = count()
-        bench.countsInstructions = true
     }
 
     /// Takes the input once, and returns the number of instructions.
